@@ -56,6 +56,10 @@ jobs:
       - name: The tag is the version
         if: github.event_name == 'push'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      # npm rejects provenance for any other address, even in another case, but only after PyPI has published.
+      - name: The packages name this repository
+        if: github.event_name == 'push'
+        run: grep --fixed-strings --line-regexp "repository = \"https://github.com/$GITHUB_REPOSITORY\"" Cargo.toml
       - name: set_version.py has prepared the release
         if: github.event_name == 'push' && !contains(github.ref_name, '-')
         run: grep --fixed-strings "[${GITHUB_REF_NAME#v}] - 20" CHANGELOG.md

@@ -83,6 +83,8 @@ build() { # platform target oldest policy
     "${maturin[@]}"
 }
 
+# A full build starts empty, so that no package of another version remains.
+[[ $# -gt 0 ]] || rm -rf "$packages"
 mkdir -p "$packages"
 platforms=("$@")
 [[ $# -gt 0 ]] || mapfile -t platforms < <(awk 'NF { print $1 }' <<<"$table")

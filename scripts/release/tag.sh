@@ -16,7 +16,8 @@ esac
 [[ -z $(git status --porcelain) ]] || fail 'The working tree has changes. Commit or remove them first.'
 
 if tagged=$(git rev-parse --quiet --verify "refs/tags/$tag^{commit}"); then
-    [[ $tagged == "$(git rev-parse HEAD)" ]] || fail "$tag already names another commit. Choose a new version."
+    [[ $tagged == "$(git rev-parse HEAD)" ]] ||
+        fail "$tag already names another commit. If the tag was never pushed, run 'git tag --delete $tag' and repeat. Otherwise, see docs/internals/releasing.md."
     [[ $# == 1 || $(<Cargo.toml) == *"github.com/$3\""* ]] || fail "$tag has another repository address. Choose a new version."
 else
     python3 scripts/release/set_version.py "$@"

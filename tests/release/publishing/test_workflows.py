@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
 from pathlib import Path
 
 WORKFLOWS = Path(__file__).resolve().parents[3] / ".github/workflows"
@@ -26,6 +28,16 @@ def test_jobs_install_rust_before_they_use_it() -> None:
     }
     assert installs["release.yml: packages"]
     assert all(installs.values()), installs
+
+
+def test_packages_must_name_the_repository_that_publishes_them(tmp_path: Path) -> None:
+    """Runs the workflow's command. The comparison is exact, like npm's."""
+    (command,) = re.findall(r"run: (.*\$GITHUB_REPOSITORY.*)", jobs("release.yml")["packages"])
+    (tmp_path / "Cargo.toml").write_text('repository = "https://github.com/Acme/lock"\n')
+    for name, status in {"Acme/lock": 0, "acme/lock": 1, "Acme/loc": 1}.items():
+        environment = {**os.environ, "GITHUB_REPOSITORY": name}
+        step = subprocess.run(["bash", "-c", command], cwd=tmp_path, env=environment, check=False)
+        assert step.returncode == status, name
 
 
 def test_one_approval_precedes_all_publishing() -> None:
