@@ -98,9 +98,7 @@ impl LeaseNodes {
         let restored: Vec<Sent> = restored
             .filter_map(|sent| sent.reindexed(nodes, &self.reached))
             .collect();
-        let is_old = |old: &Sent| restored.iter().all(|new| new.node != old.node);
-        self.restored.retain(is_old);
-        self.restored.extend(restored);
+        record_restored(&mut self.restored, &self.reached, &restored);
     }
 
     /// Switches to `nodes`. Returns the previous list, and the entries for keys on nodes that were removed.

@@ -384,7 +384,15 @@ pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, restored: &[Sent])
                 old.raised = false;
                 old.require_cleanup();
             }
-            Some(old) => *old = new.clone(),
+            Some(old) => {
+                // The node can have the old request's key, even if the new request does not run.
+                let may_have_key =
+                    !old.did_not_run() && !nodes.env.bugs.has(InjectedBug::WriteBackCancelsRelease);
+                *old = new.clone();
+                if may_have_key {
+                    old.require_cleanup();
+                }
+            }
             None => sent.push(new.clone()),
         }
     }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorlock::AcquireOptions;
 use quorlock::testing::nodes_of;
+use quorlock::{AcquireOptions, Released};
 use tokio::time::sleep;
 
 use crate::broker::directed::QueuedJob;
@@ -15,6 +15,7 @@ use crate::net::faults::Trouble;
 use crate::net::server::Kept;
 use crate::operator::{Change, change};
 use crate::replica::start_firing;
+use crate::run::leftover;
 use crate::scenario::{PublishScenario, Workload};
 use crate::sockets::url;
 use crate::user::{Stage, User};
@@ -49,6 +50,8 @@ pub enum Script {
     },
     /// A publisher confirms its ticket after `break_lock` has found no note, but before the break script runs.
     BreakDuringSend,
+    /// A guarded server that has the lock's key hangs during a write-back and the release.
+    FailedWriteBack,
     /// A server is added while another server is guarded, and loses its data before the two can be compared.
     AddedServerLosesData,
 }
@@ -79,6 +82,7 @@ impl Script {
             (Script::BreakDuringSend, Workload::Publishing(scenario)) => {
                 break_during_send(stage, scenario).await;
             }
+            (Script::FailedWriteBack, _) => release_after_failed_write_back(stage).await,
             (Script::AddedServerLosesData, _) => wipe_added_server(stage).await,
             (_, workload) => panic!("{self:?} cannot run with {workload:?}"),
         }
@@ -175,6 +179,30 @@ async fn break_during_send(stage: &Arc<Stage>, scenario: PublishScenario) {
     job.acknowledge();
 }
 
+async fn release_after_failed_write_back(stage: &Arc<Stage>) {
+    let client = &stage.clients[FIRST];
+    let lock = client.mutex(&stage.names[0]);
+    let guard = lock.acquire(()).await.expect("the lock is free");
+    restart(stage, 0, Kept::All);
+    sleep_ms(2500).await;
+    let nodes = nodes_of(client).expect("the client is open");
+    assert!(!nodes.all[0].votes(), "the server must be guarded");
+    stage.world.with_net(|net, now| {
+        let (node, until) = (0, now + 5_000_000);
+        net.trouble(now, &Trouble::Hang { node, until });
+    });
+    // The first renewal starts with a write-back, which the client does not send to a stalled server.
+    // The connection then times out, so the release cannot be sent either.
+    sleep_ms(2000).await;
+    let released = guard.release().await;
+    assert!(matches!(released, Ok(Released::Unknown(_))), "{released:?}");
+    wait_until("the client has had time to reconnect", || {
+        stage.world.now() > 9_000_000
+    })
+    .await;
+    leftover(stage, "after the server's return", false);
+}
+
 async fn wipe_added_server(stage: &Arc<Stage>) {
     let (old, added, plan) = (1, 3, &stage.world.plan);
     // Use the servers first, so that an empty server is no longer assumed to be fresh.
@@ -268,8 +296,13 @@ fn partition(stage: &Stage, client: usize, ms: u64) {
 
 /// Restarts `node` without its data.
 fn wipe(stage: &Stage, node: usize) {
+    restart(stage, node, Kept::Nothing);
+}
+
+/// Restarts `node` with the data that is `kept`.
+fn restart(stage: &Stage, node: usize, kept: Kept) {
     stage.world.with_net(|net, now| {
-        let (until, kept) = (now + 2000, Kept::Nothing);
+        let until = now + 2000;
         net.trouble(now, &Trouble::Crash { node, until, kept });
     });
 }

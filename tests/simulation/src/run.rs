@@ -442,7 +442,7 @@ async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
 }
 
 /// Reports keys that a running client should have removed.
-fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
+pub(crate) fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
     let world = &stage.world;
     let now = world.now();
     let undrained: BTreeSet<usize> = {

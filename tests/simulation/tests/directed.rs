@@ -123,6 +123,17 @@ fn break_must_free_a_holder_that_has_become_a_ticket() {
 }
 
 #[test]
+fn release_must_reach_a_server_that_missed_a_write_back() {
+    accepted(Script::FailedWriteBack);
+    reported(
+        Script::FailedWriteBack,
+        Some(InjectedBug::WriteBackCancelsRelease),
+        Oracle::Leftover,
+        "after the server's return",
+    );
+}
+
+#[test]
 fn waiter_may_wait_until_an_added_server_can_be_compared() {
     assert_eq!(accepted(Script::AddedServerLosesData).of(Count::Wiped), 2);
 }

@@ -95,6 +95,12 @@ impl Scenario {
                 }),
                 ..base
             },
+            Script::FailedWriteBack => Scenario {
+                workload: Workload::Users,
+                data_losses: (1, 1),
+                ttl_ms: (10_000, 10_000),
+                ..base
+            },
             Script::AddedServerLosesData => Scenario {
                 workload: Workload::Users,
                 // Clients compare only servers that they reach through sockets.
