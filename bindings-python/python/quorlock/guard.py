@@ -190,7 +190,11 @@ class Guard(Holding):
             self.check()
             return
         self._mark_ending()
-        self._release_by(self._native.complete)
+        try:
+            self._release_by(self._native.complete)
+        except LeaseLostError:
+            self._ended_unfinished = True
+            raise
 
     def abandon(self) -> None:
         """Releases the lock without marking the work as done.
@@ -201,7 +205,7 @@ class Guard(Holding):
         forked child.
         """
         self._is_abandoned = True
-        self._was_abandoned_first |= not self._ended_before_loss
+        self._ended_unfinished |= not self._ended_before_loss
         self._mark_ending()
         self._fail_kept_work()
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -14,7 +14,9 @@ from celery import Celery, current_task
 from celery.exceptions import Ignore
 from dramatiq import Message, Worker, actor
 from dramatiq.brokers.stub import StubBroker
+from polling import wait_until
 from queue_drivers import DRIVERS, LOCK, RETENTION, Driver
+from quorlock import Client
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
 from quorlock.integrations.rq import locked_job
@@ -25,7 +27,6 @@ from rq.job import JobStatus
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from quorlock import Client
     from servers import Servers
 
 # The queue libraries emit their own deprecation warnings.
@@ -275,16 +276,35 @@ def test_message_of_a_celery_task_that_then_completes_runs_once(
         if then == "abandons":
             guard.abandon()
         if then == "fails to complete another lock":
-            other = driver.client.mutex("other").acquire()
+            other = driver.client.once("other", RETENTION).begin()
             other.abandon()
             other.complete()
 
     driver = driver_of("celery", **options)
     assert driver.publish("once")
-    driver.deliver(pay)
+    assert driver.deliver(pay) == ("completed" if then in {"returns", "abandons"} else "failed")
     assert driver.client.once(LOCK, RETENTION).is_done()
     outcomes = [driver.deliver(succeed) for _ in range(driver.redis.llen("celery"))]
     assert outcomes.count("completed") == 1
+
+
+def test_message_of_a_celery_task_whose_complete_finds_a_break_is_not_sent_again(
+    driver_of: Any,
+) -> None:
+    async def pay(guard: Any) -> None:
+        driver.send_own_message(60, with_ticket=False)
+        pool.submit(operator.break_lock, LOCK, reason="test")
+        wait_until(
+            "the lock is broken", lambda: "broke this lock" in str(operator.inspect(LOCK).holder)
+        )
+        guard.complete()
+
+    driver = driver_of("celery", key="account")
+    assert driver.publish("once")
+    with Client(driver.nodes) as operator, ThreadPoolExecutor(1) as pool:
+        assert driver.deliver(pay) == "failed"
+    assert not driver.client.once(LOCK, RETENTION).is_done()
+    assert driver.redis.llen("celery") == 1
 
 
 def test_message_of_a_celery_task_that_then_abandons_is_not_sent_again(driver_of: Any) -> None:

@@ -54,8 +54,8 @@ class Holding:
     _is_lent = False
     # The guard was released or abandoned before any loss was known.
     _ended_before_loss = False
-    # `Guard.abandon` was called before any release, so it had an effect.
-    _was_abandoned_first = False
+    # `Guard.abandon` preceded any release, or `Guard.complete` found the lock lost.
+    _ended_unfinished = False
 
     def __init__(
         self,

@@ -134,8 +134,7 @@ class Message(Attempt[Guard]):
         self, error: BaseException | None, result: object = None, function: object = None
     ) -> None:
         guard = self.guard
-        is_unfinished = guard._was_abandoned_first or guard._is_detached
-        is_completed = guard._ended_before_loss and not is_unfinished
+        is_completed = guard._ended_before_loss and not (guard._ended_unfinished or guard._is_detached)
         await super().end(error, result, function)
         if not is_completed:
             return
