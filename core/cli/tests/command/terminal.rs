@@ -28,12 +28,15 @@ def until_all(state, group):
     # A program that gets the key a moment before it reads stops twice, under a shell too.
     while states(group) != {state}:
         time.sleep(0.01)
+def read():
+    try:
+        return os.read(terminal, 1000)
+    except OSError:
+        return b""
 seen, at = b"", 0
 while True:
-    try:
-        more = os.read(terminal, 1000)
-    except OSError:
-        more = b""
+    # If the last process writes and exits during a read, Linux can return EIO before that output.
+    more = read() or read()
     if not more:
         break
     seen += more
