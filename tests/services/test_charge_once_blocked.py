@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import statistics
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
@@ -54,10 +55,13 @@ def test_index_build_leaves_no_query_behind_and_loses_no_alert(shop: Shop, route
         shop.wait_for_ledger(3)
         threads = stack.enter_context(ThreadPoolExecutor())
         migration = stack.enter_context(db.connect())
+        added = threading.Event()
 
         def block(_key: str) -> None:
             """Gives the worker, the webhook, the scheduler and resolve.py a write that must wait."""
             shop.provider.on_call = lambda key: None
+            # The index build would also block the ANALYZE at the end of add_payments().
+            assert added.wait(60)
             migration.execute(
                 "UPDATE payments SET status = 'cancelled' WHERE id = 4;"
                 "UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1;"
@@ -66,6 +70,7 @@ def test_index_build_leaves_no_query_behind_and_loses_no_alert(shop: Shop, route
 
         shop.provider.on_call = block
         add_payments(db, 4, 4)
+        added.set()
         shop.wait_until("it is charged", lambda: "payment:4:1" in shop.provider.charges())
         script = threads.submit(resolve, shop.environment)
         # The build must outlast the programs' timeout of 10 seconds.
