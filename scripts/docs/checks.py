@@ -20,6 +20,8 @@ REPOSITORY_LINK = re.compile(
     rf"https://(?:github\.com/{SLUG}/(?:blob|tree|raw)|raw\.githubusercontent\.com/{SLUG})"
     r"/main/([\w./#%@-]*[\w/])"
 )
+# Registries display these READMEs, or users copy them out of the repository.
+STANDALONE_README = re.compile(r"(bindings-\w+|core|core/cli|examples/charge-once/\w+)/README\.md")
 OWNER, NAME = REPOSITORY.split("/")[-2:]
 SITE_URL = f"https://{OWNER.lower()}.github.io/{NAME}/"
 PAGE_MENTION = re.compile(r"`(docs/[\w/-]+\.md)`")
@@ -112,6 +114,14 @@ def repository_links(root: Path, files: list[str]) -> Iterator[str]:
                 yield f"{file}: the link to {link} names a file that does not exist"
             elif anchor and target.suffix == ".md" and anchor not in markdown_anchors(target):
                 yield f"{file}: the link to {link} names a heading that does not exist"
+
+
+def absolute_links(root: Path, files: list[str]) -> Iterator[str]:
+    """Reports links to the repository's files on GitHub, which do not work in a clone or a fork."""
+    for file in files:
+        if file.endswith(".md") and not STANDALONE_README.fullmatch(file):
+            for link in REPOSITORY_LINK.finditer(FENCE.sub("", (root / file).read_text())):
+                yield f"{file}: replace {link[0]} with a relative link"
 
 
 def repository_markup(root: Path, files: list[str]) -> Iterator[str]:
@@ -233,6 +243,7 @@ def main() -> None:
     files = [file for file in listed if (ROOT / file).is_file()]
     problems = [
         *repository_links(ROOT, files),
+        *absolute_links(ROOT, files),
         *repository_markup(ROOT, files),
         *navigation(ROOT / "target/docs/source"),
         *site_links(site),

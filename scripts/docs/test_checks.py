@@ -69,6 +69,20 @@ class ChecksTest(unittest.TestCase):
         problems = list(checks.repository_links(self.write(files), list(files)))
         self.expect(problems, "gone.md", "missing.md", "#comment", "#nowhere", "docs/moved.md names")
 
+    def test_absolute_links(self) -> None:
+        """Only a README that is read outside the repository may link to files on GitHub."""
+        link = f"[a]({GITHUB}/LICENSE)"
+        files = {
+            "docs/a.md": link,
+            "docs/b.md": f"[b]: {checks.REPOSITORY}/tree/main/examples",
+            "docs/good.md": f"[a](../LICENSE) [b]({checks.REPOSITORY}/issues)\n\n```text\n{link}\n```",
+            "examples/README.md": link,
+            "examples/charge-once/celery/README.md": link,
+            "bindings-python/README.md": link,
+        }
+        problems = list(checks.absolute_links(self.write(files), list(files)))
+        self.expect(problems, "docs/a.md", "docs/b.md", "examples/README.md")
+
     def markup_problems(self, text: str) -> list[str]:
         """Returns the problems of a page with this text."""
         return list(checks.repository_markup(self.write({"docs/a.md": text}), ["docs/a.md"]))
