@@ -10,6 +10,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import sys
 import threading
 import time
 from contextvars import Context
@@ -26,6 +27,8 @@ from quorlock._runtime._stopping import ClientStop
 from quorlock.errors import QuorlockError
 
 if TYPE_CHECKING:
+    from types import FrameType
+
     from quorlock._environment._greenlets import WaitReadable
     from quorlock._quorlock import NativeCall, NativeClient
     from quorlock._telemetry._spans import LockTracer
@@ -126,6 +129,8 @@ class Inbox:
 # Keyed by process ID, because some forks, such as uWSGI's, do not run Python's fork hooks.
 _inboxes: dict[int, Inbox] = {}
 _clients: WeakSet[_Closable] = WeakSet()
+# Contains this process's ID once its exit handler has started.
+_exiting: set[int] = set()
 
 
 class _Closable:
@@ -173,12 +178,26 @@ def flush_events() -> None:
             metrics.write_gauges()
 
 
+def is_exiting(finalizer: FrameType | None) -> bool:
+    """Returns whether the program's exit caused a `__del__` call, whose frame is `finalizer`."""
+    if sys.is_finalizing() or os.getpid() in _exiting:
+        return True
+    main = threading.main_thread()
+    # Other threads can continue to work long after the main thread has finished.
+    if threading.get_ident() != main.ident:
+        return False
+    # `sys.exit` frees the variables of the interrupted functions before any exit handler runs, when no
+    # Python code is left on the stack. During the exit handlers, the main thread counts as stopped.
+    return (finalizer is not None and finalizer.f_back is None) or not main.is_alive()
+
+
 def _after_fork() -> None:
     _inboxes.clear()
     _quorlock.after_fork()
 
 
 def _at_exit() -> None:
+    _exiting.add(os.getpid())
     current_inbox = _inboxes.get(os.getpid())
     own_threads = {threading.current_thread()}
     if current_inbox is not None:
