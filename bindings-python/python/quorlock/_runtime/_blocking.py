@@ -36,7 +36,7 @@ class _Blocking(_Closable):
         if loop is not None and loop not in blocked_loops:
             raise InvalidArgumentError(
                 "this blocking call would stall the asyncio event loop on this thread. "
-                "Use AsyncClient, or run the call in another thread. "
+                "Run the call in another thread with asyncio.to_thread(), or use AsyncClient. "
                 "If blocking is acceptable, as in a notebook, pass allow_on_loop=True to Client"
             )
         current = inbox()
