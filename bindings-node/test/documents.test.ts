@@ -7,6 +7,8 @@
  * - A block after `<!-- needs a cloud account -->` is only type-checked.
  * - A block after `<!-- test: PATH -->` is run by that test. It is type-checked here if it names its file.
  *
+ * `tests/docs/test_shared_server.py` runs this file on servers that all languages share, and that are never emptied.
+ *
  * `QUORLOCK_PAGES=bullmq,guides/node.md` selects the pages whose paths contain one of these strings.
  */
 
@@ -37,7 +39,12 @@ const blocks = pages()
   .filter((page) => selection.some((part) => page.includes(part)))
   .flatMap(blocksOf)
 const directory = mkdtempSync(join(ROOT, 'bindings-node/build/documents-'))
+/** The ports of the shared servers, in the order of `PORTS`. */
+const SHARED_PORTS = process.env.QUORLOCK_TEST_PAGE_PORTS?.split(',')
+/** Whether every block has already run on the shared servers. Each page must then pass twice in a row. */
+const IS_REPEAT = process.env.QUORLOCK_TEST_PAGE_REPEAT !== undefined
 let servers: Server[] = []
+let ports: string[] = []
 let compilerOutput = ''
 
 function sourceOf(block: Block): string {
@@ -51,7 +58,7 @@ function isRunHere(block: Block): boolean {
 }
 
 function write(block: Block): void {
-  const code = block.code.replace(PORT, (port) => String(servers[PORTS.indexOf(port)]?.port))
+  const code = block.code.replace(PORT, (port) => String(ports[PORTS.indexOf(port)]))
   mkdirSync(dirname(sourceOf(block)), { recursive: true })
   // The padding makes the line numbers in errors match the page.
   writeFileSync(sourceOf(block), '\n'.repeat(block.line) + code)
@@ -92,11 +99,10 @@ async function emptyServers(): Promise<void> {
 }
 
 function run(page: string, files: readonly string[]): void {
-  const ports = servers.map((server) => server.port).join(',')
-  const nodes = servers.slice(0, 3).map((server) => server.url)
+  const nodes = ports.slice(0, 3).map((port) => `redis://127.0.0.1:${port}`)
   const { stdout, stderr, status, error } = spawnSync(
     process.execPath,
-    [join(__dirname, 'documents-runner.js'), ports, ...files],
+    [join(__dirname, 'documents-runner.js'), ports.join(','), ...files],
     {
       cwd: join(directory, page),
       env: { ...process.env, QUORLOCK_NODES: nodes.join(','), NODE_TEST_CONTEXT: undefined },
@@ -112,7 +118,8 @@ function run(page: string, files: readonly string[]): void {
 
 before(async () => {
   if (!IS_RUN) return
-  servers = await startServers(PORTS.length)
+  if (!SHARED_PORTS) servers = await startServers(PORTS.length)
+  ports = SHARED_PORTS ?? servers.map((server) => String(server.port))
   writeFileSync(join(directory, 'package.json'), '{ "type": "module" }')
   const written = blocks.filter((block) => block.test === undefined || declaredName(block))
   written.forEach(write)
@@ -152,10 +159,9 @@ for (const page of new Set(blocks.filter(isRunHere).map((block) => block.page)))
     }
     await repeatIfPaused(t, async () => {
       await emptyServers()
-      run(
-        page,
-        sources.map((file) => file.replace(/ts$/, 'js')),
-      )
+      const files = sources.map((file) => file.replace(/ts$/, 'js'))
+      run(page, files)
+      if (IS_REPEAT) run(page, files)
     })
   })
 }

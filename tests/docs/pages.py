@@ -100,6 +100,8 @@ class Runner:
     def __init__(self, servers: Servers, fork_server: subprocess.Popen[str]) -> None:
         self._servers = servers.servers
         self._fork_server = fork_server
+        #: The ports that replace `PORTS`.
+        self.ports = [str(server.port) for server in servers.servers]
 
     def write(self, code: str, path: Path) -> None:
         """Writes `code` to `path` with the test's ports. Fails if `code` names another server."""
@@ -109,17 +111,20 @@ class Runner:
             assert address["server"] in allowed, (
                 f"{address[0]} is not a test server. Use 127.0.0.1 with a port of {PORTS}"
             )
-        ports = {port: str(server.port) for port, server in zip(PORTS, self._servers, strict=True)}
+        ports = dict(zip(PORTS, self.ports, strict=True))
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code))
 
     def run(self, code: str, directory: Path) -> str:
         """Runs `code` in `directory` on empty servers, and returns its output. It must exit with 0."""
-        program = directory / "example.py"
-        self.write(code, program)
         for server in self._servers:
             assert server.command("FLUSHALL") == b"+OK"
+        return self.run_with_existing_keys(code, directory)
 
+    def run_with_existing_keys(self, code: str, directory: Path) -> str:
+        """Runs `code` like `run`, without emptying the servers."""
+        program = directory / "example.py"
+        self.write(code, program)
         assert self._fork_server.stdin is not None
         assert self._fork_server.stdout is not None
         print(program, file=self._fork_server.stdin, flush=True)

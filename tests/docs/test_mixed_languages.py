@@ -33,7 +33,7 @@ ADAPTERS = {
     "add-locked.mjs": BULLMQ_SETUP
     + """
 const queue = new Queue('payments', { connection })
-await addLocked(queue, client.once('charge-invoice:42', 60_000), 'charge', { invoice: 42 })
+await addLocked(queue, client.once('settle-invoice:42', 60_000), 'charge', { invoice: 42 })
 await Promise.all([queue.close(), client.close()])
 """,
     "locked-processor.mjs": BULLMQ_SETUP
@@ -43,7 +43,7 @@ new Worker('payments', lockedProcessor(client, charge), { connection })
 """,
     "lock_and_apply.py": """
 from tasks import charge, client
-charge.lock_and_apply(client.once("charge-invoice:42", retention=60), args=(42,))
+charge.lock_and_apply(client.once("settle-invoice:42", retention=60), args=(42,))
 """,
     "celery_worker.py": """
 from tasks import app
@@ -103,7 +103,7 @@ def test_job_runs_and_is_recorded(publisher: str, worker: str, tmp_path: Path) -
         with running(tmp_path / publisher, log) as process:
             assert process.wait(60) == 0, log.read_text()
         with running(tmp_path / worker, log):
-            is_done = client.once("charge-invoice:42", retention=60).is_done
+            is_done = client.once("settle-invoice:42", retention=60).is_done
             wait_until(f"the job is done (see {log})", is_done, within=60)
     assert log.read_text().count("charging invoice 42") == 1, log.read_text()
 
@@ -117,6 +117,6 @@ def test_python_bullmq_job_is_retried_after_a_provider_error(tmp_path: Path) -> 
         with running(tmp_path / "bullmq_publisher.py", log) as process:
             assert process.wait(60) == 0, log.read_text()
         with running(worker, log):
-            is_done = client.once("charge-invoice:42", retention=60).is_done
+            is_done = client.once("settle-invoice:42", retention=60).is_done
             wait_until(f"the job is done (see {log})", is_done, within=60)
     assert log.read_text().count("charging invoice 42") == 2, log.read_text()

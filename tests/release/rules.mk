@@ -10,6 +10,10 @@ OLDEST_RUST := $(shell sed -n 's/^rust-version = "\(.*\)"$$/\1/p' Cargo.toml).0
 build-packages: $(if $(PACKAGES),,$(PYTHON_TOOLS) $(NODE_MODULES)) | $(SERVERS)
 	$(if $(PACKAGES),,bash scripts/build-packages.sh $(TESTED_PACKAGES))
 
+.PHONY: test-package-pages
+test-package-pages: build-packages $(PYTHON_LIBRARIES)
+	PACKAGES="$(TESTED_PACKAGES)" PYTHONPATH=tests/release .venv/bin/python3 -m pytest tests/release/package-pages
+
 .PHONY: test-oldest-frameworks
 test-oldest-frameworks: all-servers build-packages
 	$(PACKAGE_SUITES) oldest-python oldest-node

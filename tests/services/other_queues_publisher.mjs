@@ -15,9 +15,9 @@ const { isObservable, lastValueFrom } = require('rxjs')
 
 const kill = () => process.kill(process.pid, 'SIGKILL')
 const FAULTS = {
-  'charge-invoice:0': (send) => send({ encode: () => 'invalid' }),
-  'charge-invoice:1': () => new Promise(() => undefined),
-  'charge-invoice:2': async (send, ticket) => {
+  'settle-invoice:0': (send) => send({ encode: () => 'invalid' }),
+  'settle-invoice:1': () => new Promise(() => undefined),
+  'settle-invoice:2': async (send, ticket) => {
     const sent = send(ticket)
     await (isObservable(sent) ? lastValueFrom(sent) : sent)
     kill()

@@ -156,6 +156,6 @@ def test_the_http_recipe_charges_each_invoice_once(tmp_path: Path, server: Serve
         leave_expired_backlog(app, "http", server)
         start_publisher(app, "http", "repeat")
         with Client(server.url, node_timeout=5) as client:
-            wait_until("the copies are sent", lambda: list(client.locks("charge-invoice:6")), TIMEOUT)
+            wait_until("the copies are sent", lambda: list(client.locks("settle-invoice:6")), TIMEOUT)
         worker.send_signal(signal.SIGCONT)
         finish_after_kill(app, worker, command)

@@ -106,5 +106,5 @@ def test_a_worker_continues_after_a_failed_receive(
     sqs.close()
     assert "SQS is unreachable" in caplog.text
     sleep.assert_called_once()
-    charge.assert_called_once_with(1, "charge-invoice:1")
+    charge.assert_called_once_with(1, "settle-invoice:1")
     assert count_messages(queue) == 0

@@ -322,7 +322,7 @@ def test_each_invoice_is_charged_once_in_bulk(queue: str, runner: Runner, tmp_pa
     program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[queue])
     output = runner.run(program, tmp_path)
     assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
-    assert re.findall(r"^charge-invoice:42 (\w+)$", output, re.MULTILINE) == [
+    assert re.findall(r"^\w+-invoice:42 (\w+)$", output, re.MULTILINE) == [
         "published",
         "held",
         "done",

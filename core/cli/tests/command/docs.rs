@@ -7,7 +7,7 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use quorlock_test_support::{CodeBlock, ServerKind, Servers, TempDir};
+use quorlock_test_support::{CodeBlock, PageServers, TempDir};
 
 use crate::docs_installation::{Project, RECORDED_TOOLS};
 use crate::rig::{CONNECT_TIMEOUT, Running, run};
@@ -34,13 +34,13 @@ const SYSTEMD_DIRECTIVES: [(&str, &str); 4] = [
 /// A directory in which one block runs.
 struct Sandbox<'a> {
     directory: TempDir,
-    servers: &'a Servers,
+    servers: &'a PageServers,
     /// The names of the reader's programs that the block must start.
     programs: Vec<String>,
 }
 
 impl<'a> Sandbox<'a> {
-    fn new(block: &CodeBlock, servers: &'a Servers) -> Self {
+    fn new(block: &CodeBlock, servers: &'a PageServers) -> Self {
         let directory = TempDir::new().expect("a directory");
         let path = std::env::var_os("PATH").expect("set");
         for tool in BASIC_TOOLS {
@@ -52,7 +52,8 @@ impl<'a> Sandbox<'a> {
         std::fs::create_dir(directory.join("bin")).expect("created");
         let command = env!("CARGO_BIN_EXE_quorlock");
         symlink(command, directory.join("bin/quorlock")).expect("linked");
-        std::fs::write(directory.join("nodes"), servers.urls().join("\n")).expect("written");
+        let nodes = servers.default_urls().join("\n");
+        std::fs::write(directory.join("nodes"), nodes).expect("written");
 
         let words = block.code.split([' ', '\n', '"']);
         let names = words.map(|word| word.trim_start_matches("./"));
@@ -67,9 +68,7 @@ impl<'a> Sandbox<'a> {
                 symlink(&stand_in, directory.join(program)).expect("linked");
             }
         }
-        for server in servers {
-            server.command(&["FLUSHALL"]);
-        }
+        servers.reset();
         Sandbox {
             directory,
             servers,
@@ -79,6 +78,22 @@ impl<'a> Sandbox<'a> {
 
     /// Runs `script` in Bash. Panics if a command fails, or if one of the reader's programs never starts.
     fn run(&self, block: &CodeBlock, script: &str) {
+        self.run_once(block, script);
+        if self.servers.is_repeat() {
+            self.run_once(block, script);
+        }
+        // On shared servers, another block may already have run the same firing of a schedule.
+        if self.servers.is_shared() {
+            return;
+        }
+        let started = self.read("started");
+        for program in &self.programs {
+            assert!(started.contains(program), "{block} never runs {program}");
+        }
+    }
+
+    /// Runs `script` in Bash, and panics if a command fails.
+    fn run_once(&self, block: &CodeBlock, script: &str) {
         let root = self.directory.path().display();
         let mut script = script.replace("/usr/local/bin/", "");
         for path in NODES_FILES {
@@ -94,14 +109,10 @@ impl<'a> Sandbox<'a> {
             .env("PATH", format!("{root}/bin:{root}"))
             .stdin(std::process::Stdio::null());
         if !script.contains("QUORLOCK_NODES_FILE") && !script.contains("--nodes") {
-            shell.env("QUORLOCK_NODES", self.servers.urls().join(","));
+            shell.env("QUORLOCK_NODES", self.servers.default_urls().join(","));
         }
         let ended = Running::spawn(shell).end();
         assert_eq!(ended.code, Some(0), "{block}: {ended:?}");
-        let started = self.read("started");
-        for program in &self.programs {
-            assert!(started.contains(program), "{block} never runs {program}");
-        }
     }
 
     /// Returns the text of a file in the sandbox, or an empty string if the file does not exist.
@@ -139,18 +150,29 @@ fn check_each(blocks: &[CodeBlock], check: impl Fn(&CodeBlock)) {
 
 #[test]
 fn every_shell_block_runs() {
-    let servers = Servers::start(3, ServerKind::Valkey);
+    let servers = PageServers::start();
     let project = Project::read();
     let recorders = RECORDED_TOOLS.map(|tool| format!("{tool}() {{ record {tool} \"$@\"; }}\n"));
-    let prelude = format!(
-        "record() {{ (IFS=$'\\t'; echo \"$*\" >>\"$HOME/recorded\"); [[ $2 != clone ]] || mkdir quorlock; }}\n{}",
+    let mut prelude = format!(
+        "record() {{ (IFS=$'\\t'; echo \"$*\" >>\"$HOME/recorded\"); [[ $2 != clone ]] || mkdir -p quorlock; }}\n{}",
         recorders.concat()
     );
+    if servers.is_shared() {
+        // The reader confirms a repair that finds jobs, and a repeated `publish` exits with 77 for its duplicate.
+        let duplicate = if servers.is_repeat() { 77 } else { 0 };
+        prelude += &format!(
+            "quorlock() {{ case $1 in
+                forget | free-queued) command quorlock \"$@\" --yes ;;
+                publish) command quorlock \"$@\" || {{ local code=$?; ((code == {duplicate})) || return $code; }} ;;
+                *) command quorlock \"$@\" ;;
+            esac; }}\n"
+        );
+    }
     check_each(&blocks(&["sh", "bash", "shell", "console"]), |block| {
         let sandbox = Sandbox::new(block, &servers);
         sandbox.run(
             block,
-            &(prelude.clone() + &block.with_nodes(&servers.urls())),
+            &(prelude.clone() + &block.with_nodes(servers.urls())),
         );
         for command in sandbox.read("recorded").lines() {
             let words: Vec<&str> = command.split('\t').collect();
@@ -221,9 +243,9 @@ fn dockerfile_script(code: &str) -> String {
 
 #[test]
 fn the_commands_in_crontabs_units_and_dockerfiles_run() {
-    let servers = Servers::start(3, ServerKind::Valkey);
+    let servers = PageServers::start();
     check_each(&blocks(&["crontab", "systemd", "dockerfile"]), |block| {
-        let code = block.with_nodes(&servers.urls());
+        let code = block.with_nodes(servers.urls());
         let script = match block.language.as_str() {
             "crontab" => crontab_script(&code),
             "systemd" => systemd_script(&code),
@@ -237,14 +259,14 @@ fn the_commands_in_crontabs_units_and_dockerfiles_run() {
 
 #[test]
 fn the_documented_nodes_files_are_accepted() {
-    let servers = Servers::start(3, ServerKind::Valkey);
+    let servers = PageServers::start();
     let mut files = CodeBlock::of_page("docs/guides/shell.md");
     files.retain(|block| block.code.contains("redis://"));
     assert_eq!(files.len(), 2);
     check_each(&files, |block| {
         let sandbox = Sandbox::new(block, &servers);
         let path = sandbox.directory.join("nodes");
-        std::fs::write(path, block.with_nodes(&servers.urls())).expect("written");
+        std::fs::write(path, block.with_nodes(servers.urls())).expect("written");
         sandbox.run(block, "quorlock run job --nodes-file nodes -- true");
     });
 }
