@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+import time
 
 import pytest
 from celery_examples import publish_twice_and_work
@@ -15,6 +16,8 @@ PUBLISHED = "published published\nheld held published\n"
 CHARGED = "queued jobs: 1\ncharging invoice 42\n"
 DUPLICATE = "already queued, running or paid\n"
 ORDER = "charging order 42 with the idempotency key charge-order:42\n"
+REPORT = "writing the report for TIME\n"
+SKIPPED = "this firing has already run\n"
 # The page, the language, a string in the block, and the output of both runs.
 OUTPUTS = [
     ("README.md", "python", "once(", "Charging payment:42\nDone: True\n", "Done: True\n"),
@@ -22,6 +25,7 @@ OUTPUTS = [
     ("docs/guides/tickets.md", "js", "consume(", CHARGED, "queued jobs: 0\n"),
     ("docs/guides/tickets.md", "python", "publish_many(", PUBLISHED, HELD),
     ("docs/guides/tickets.md", "js", "publishMany(", PUBLISHED, HELD),
+    ("docs/guides/schedules.md", "python", "due=planned", f"{REPORT}{SKIPPED}", SKIPPED * 2),
     (
         "docs/guides/bullmq.md",
         "ts",
@@ -66,12 +70,15 @@ def test_a_second_run_repeats_no_work(example, runner, tmp_path):
     page, language, text, *expected = example
     (code,) = [block.code for block in blocks(page, language) if text in block.code]
     if language == "python":
+        # Both runs need the same planned time, even if the hour changes between them.
+        code = code.replace("datetime.now(", f"datetime.fromtimestamp({int(time.time())}, ")
         runner.write(code, tmp_path / "example.py")
         command = [sys.executable, "example.py"]
     else:
         command = node_program(code, runner, tmp_path)
     for output in expected:
-        assert subprocess.check_output(command, cwd=tmp_path, text=True, timeout=60) == output
+        printed = subprocess.check_output(command, cwd=tmp_path, text=True, timeout=60)
+        assert re.sub(r"\d{4}-.*", "TIME", printed) == output
 
 
 @pytest.mark.parametrize("block", PUBLISHING_TO_CELERY, ids=str)

@@ -33,17 +33,17 @@ ADAPTERS = {
     "add-locked.mjs": BULLMQ_SETUP
     + """
 const queue = new Queue('payments', { connection })
-await addLocked(queue, client.once('settle-invoice:42', 60_000), 'charge', { invoice: 42 })
+await addLocked(queue, client.once('settle-order:45', 60_000), 'charge', { id: '45' })
 await Promise.all([queue.close(), client.close()])
 """,
     "locked-processor.mjs": BULLMQ_SETUP
     + """
-const charge = async (job) => console.log(`charging invoice ${job.data.invoice}`)
+const charge = async (job) => console.log(`charging order ${job.data.id}`)
 new Worker('payments', lockedProcessor(client, charge), { connection })
 """,
     "lock_and_apply.py": """
 from tasks import charge, client
-charge.lock_and_apply(client.once("settle-invoice:42", retention=60), args=(42,))
+charge.lock_and_apply(client.once("settle-invoice:46", retention=60), args=(46,))
 """,
     "celery_worker.py": """
 from tasks import app
@@ -88,24 +88,43 @@ def running(program: Path, log: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 @pytest.mark.long("starts two programs for each case")
 @pytest.mark.parametrize(
-    ("publisher", "worker"),
+    ("publisher", "worker", "bill"),
     [
-        ("bullmq_publisher.py", "locked-processor.mjs"),
-        ("add-locked.mjs", "bullmq_worker.py"),
-        ("celery-publisher.mjs", "celery_worker.py"),
-        ("lock_and_apply.py", "celery-worker.mjs"),
+        ("bullmq_publisher.py", "locked-processor.mjs", "order:45"),
+        ("add-locked.mjs", "bullmq_worker.py", "order:45"),
+        ("celery-publisher.mjs", "celery_worker.py", "invoice:46"),
+        ("lock_and_apply.py", "celery-worker.mjs", "invoice:46"),
     ],
 )
-def test_job_runs_and_is_recorded(publisher: str, worker: str, tmp_path: Path) -> None:
+def test_job_runs_and_is_recorded(publisher: str, worker: str, bill: str, tmp_path: Path) -> None:
     log = tmp_path / "output.log"
     with Servers(1) as servers, Client(servers.urls) as client:
         write_programs(tmp_path, servers.servers[0].port)
-        with running(tmp_path / publisher, log) as process:
-            assert process.wait(60) == 0, log.read_text()
+        for _ in range(2):
+            with running(tmp_path / publisher, log) as process:
+                assert process.wait(60) == 0, log.read_text()
         with running(tmp_path / worker, log):
-            is_done = client.once("settle-invoice:42", retention=60).is_done
+            is_done = client.once(f"settle-{bill}", retention=60).is_done
             wait_until(f"the job is done (see {log})", is_done, within=60)
-    assert log.read_text().count("charging invoice 42") == 1, log.read_text()
+    assert log.read_text().count(f"charging {bill.replace(':', ' ')}") == 1, log.read_text()
+    is_from_page = "publisher" in publisher
+    assert log.read_text().count("is already queued") == is_from_page, log.read_text()
+
+
+@pytest.mark.long("starts two programs")
+def test_celery_worker_sets_aside_the_task_of_another_page(tmp_path: Path) -> None:
+    log = tmp_path / "output.log"
+    with Servers(1) as servers, Client(servers.urls) as client:
+        server = servers.servers[0]
+        write_programs(tmp_path, server.port)
+        debit = blocks("docs/guides/job-queues.md")[0].code
+        (tmp_path / "debit.py").write_text(debit.replace("6379", str(server.port)))
+        for program in ("debit.py", "celery-worker.mjs"):
+            with running(tmp_path / program, log) as process:
+                assert process.wait(60) == 0, log.read_text()
+        assert not client.once("debit:42", retention=60).is_done()
+        assert server.command("LLEN", "celery:dead-letter") == b":1"
+        assert server.command("LLEN", "celery:running:worker-1") == b":0"
 
 
 @pytest.mark.long("starts two programs, and waits for a retry")
@@ -117,6 +136,6 @@ def test_python_bullmq_job_is_retried_after_a_provider_error(tmp_path: Path) -> 
         with running(tmp_path / "bullmq_publisher.py", log) as process:
             assert process.wait(60) == 0, log.read_text()
         with running(worker, log):
-            is_done = client.once("settle-invoice:42", retention=60).is_done
+            is_done = client.once("settle-order:45", retention=60).is_done
             wait_until(f"the job is done (see {log})", is_done, within=60)
-    assert log.read_text().count("charging invoice 42") == 2, log.read_text()
+    assert log.read_text().count("charging order 45") == 2, log.read_text()

@@ -275,7 +275,7 @@ def write_modules(guide: str, runner: Runner, directory: Path, containing: str =
 def test_celery_releases_the_lock_of_a_cancelled_task(runner: Runner, tmp_path: Path) -> None:
     write_modules("celery.md", runner, tmp_path)
     (cancel,) = examples("celery.md", "# cancel.py")
-    runner.run(cancel, tmp_path)
+    assert "released: True" in runner.run(cancel, tmp_path)
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
@@ -295,6 +295,8 @@ PAYMENTS = {
     "arq": ARQ_PAYMENTS,
     "dramatiq": DRAMATIQ_PAYMENTS,
 }
+# The examples of one page have separate invoices, so that a reader can try several queues.
+INVOICES = {"celery": ["42", "43"], "rq": ["42", "43"], "arq": ["52", "53"], "dramatiq": ["62", "63"]}
 
 
 def write_payment_modules(queue: str, runner: Runner, directory: Path) -> None:
@@ -312,7 +314,7 @@ def write_payment_modules(queue: str, runner: Runner, directory: Path) -> None:
 def test_each_invoice_is_charged_once(queue: str, runner: Runner, tmp_path: Path) -> None:
     write_payment_modules(queue, runner, tmp_path)
     output = runner.run(SCHEDULED.format(worker=PAYMENTS[queue]), tmp_path)
-    assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
+    assert sorted(re.findall(r"charging invoice (\d+)", output)) == INVOICES[queue], output
     assert output.count("is already queued, running or paid") == 4, output
 
 
@@ -321,8 +323,8 @@ def test_each_invoice_is_charged_once_in_bulk(queue: str, runner: Runner, tmp_pa
     write_payment_modules(queue, runner, tmp_path)
     program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[queue])
     output = runner.run(program, tmp_path)
-    assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
-    assert re.findall(r"^\w+-invoice:42 (\w+)$", output, re.MULTILINE) == [
+    assert sorted(re.findall(r"charging invoice (\d+)", output)) == INVOICES[queue], output
+    assert re.findall(r"^\w+-invoice:\d2 (\w+)$", output, re.MULTILINE) == [
         "published",
         "held",
         "done",
