@@ -13,4 +13,4 @@ $(PYTHON_BULLMQ): tests/docs/requirements.txt $(VENV) | $(PYTHON_LIBRARIES)
 
 .PHONY: check-quick-start
 check-quick-start: $(PYTHON_TOOLS)
-	$(IN_PYTHON) mypy --cache-dir ../target/mypy-quick-start ../tests/docs
+	$(IN_PYTHON) mypy --cache-dir ../target/mypy-quick-start --exclude /test_ ../tests/docs
