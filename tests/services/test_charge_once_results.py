@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from databases import Database
+    from fake_stripe import Reply
 
 NEW_ATTEMPT = "UPDATE payments SET status = 'unpaid', attempt = attempt + 1"
 
@@ -406,4 +407,22 @@ def test_archived_payment_does_not_block_a_new_attempt(db: Database, provider: P
             "metadata": {"attempt": "payment:9:1"},
         }
     )
+    assert "Started attempt 2" in resolved(db)
+
+
+@pytest.mark.parametrize(
+    ("reply", "status"),
+    [
+        (error(404, "invalid_request_error", "No such customer", code="resource_missing"), 1),
+        (error(403, "invalid_request_error", "This key may not read customers"), 2),
+    ],
+    ids=["another account", "restricted key"],
+)
+def test_empty_list_starts_no_attempt_unless_the_account_has_the_customer(
+    db: Database, provider: Provider, monkeypatch: pytest.MonkeyPatch, reply: Reply, status: int
+) -> None:
+    db.query("UPDATE payments SET status = 'unknown', started = 1")
+    with monkeypatch.context() as patch:
+        patch.setattr(provider, "retrieve_customer", lambda customer: reply)
+        assert (retry(db)[0], state(db)) == (status, ("unknown", []))
     assert "Started attempt 2" in resolved(db)

@@ -131,6 +131,10 @@ class FakeStripe(ThreadingHTTPServer):
         page = {"data": found[:limit], "has_more": len(found) > limit}
         return 200, {"object": "list", "url": "/v1/payment_intents", **page}
 
+    def retrieve_customer(self, customer: str) -> Reply:
+        """Returns a customer. The stand-in can charge any customer, so every customer exists."""
+        return 200, {"id": customer, "object": "customer"}
+
     def report(self, intent: Json) -> None:
         """Prints a new or changed PaymentIntent."""
         name = intent["metadata"].get("attempt", intent["id"])
@@ -162,7 +166,7 @@ class FakeStripe(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Creates and lists PaymentIntents."""
+    """Creates and lists PaymentIntents, and retrieves customers."""
 
     server: FakeStripe
     protocol_version = "HTTP/1.1"
@@ -178,8 +182,11 @@ class Handler(BaseHTTPRequestHandler):
             self._send(*self.server.create_once(key, dict(parse_qsl(body.decode()))))
 
     def do_GET(self) -> None:
-        """Lists PaymentIntents."""
-        if self._has_known_path():
+        """Retrieves a customer, or lists PaymentIntents."""
+        directory, _, customer = urlsplit(self.path).path.rpartition("/")
+        if directory == "/v1/customers":
+            self._send(*self.server.retrieve_customer(customer))
+        elif self._has_known_path():
             self._send(*self.server.list_intents(dict(parse_qsl(urlsplit(self.path).query))))
 
     def handle(self) -> None:
@@ -192,7 +199,7 @@ class Handler(BaseHTTPRequestHandler):
     def _has_known_path(self) -> bool:
         if urlsplit(self.path).path == "/v1/payment_intents":
             return True
-        self._send(*error(404, "invalid_request_error", "The stand-in has only /v1/payment_intents."))
+        self._send(*error(404, "invalid_request_error", "The stand-in does not have this path."))
         return False
 
     def _send(self, status: int, reply: Json) -> None:

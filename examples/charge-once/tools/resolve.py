@@ -3,15 +3,17 @@
 Records the results that Stripe confirms, and lists the other payments. Exits with 1 if a payment
 needs your decision, and with 2 after an error.
 Needs the packages `stripe` and `psycopg`, and the projects' settings.
+A restricted API key needs read access to PaymentIntents and to Customers.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import re
 import sys
-from typing import Any
+from typing import NamedTuple
 
 import psycopg
 import stripe
@@ -30,8 +32,159 @@ KNOWN = """SELECT id::text FROM payments WHERE id = %s
 RECORD = "SELECT record_result(%s, %s, %s, %s)"
 DATABASE_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
-RETRIABLE, UNSETTLED = ("unknown", "rejected"), ("unknown", "rejected", "pending")
+RETRIABLE = ("unknown", "rejected")  # These payments can get a new attempt.
+UNSETTLED = (*RETRIABLE, "pending")  # These payments still wait for their money.
 CLOCK_SKEW, DAY = 300, 86_400  # In seconds.
+
+
+class Attempt(NamedTuple):
+    """A row of `OPEN`: a payment's last started attempt, before this script has recorded anything."""
+
+    payment: object
+    number: int
+    amount: int
+    customer: str
+    status: str
+    started_at: float | None
+
+
+class Charge(NamedTuple):
+    """A PaymentIntent of the customer. A worker names its charge like `payment:42:1`."""
+
+    name: str | None
+    result: str  # `paid`, `declined` or `pending`.
+    intent: stripe.PaymentIntent
+
+
+class Recorded(NamedTuple):
+    """The payment after its results have been recorded."""
+
+    charges: list[tuple[int, Charge]]  # This payment's charges, each with its attempt's number.
+    results: list[str]  # The results of the checked attempt.
+    is_unexpected: bool
+    status: str
+    in_ledger: int | None  # The cents of all paid ledger rows, including transfers, if there are any.
+
+
+def resolve(
+    db: psycopg.Connection, api: stripe.StripeClient, attempt: Attempt, retries: bool
+) -> tuple[str, bool]:
+    """Resolves one attempt. Returns a description, and whether a person must decide."""
+    try:
+        charges = read_charges(api, attempt.customer)
+    except stripe.InvalidRequestError as error:
+        has_no_customer = error.code == "resource_missing" or error.param == "customer"
+        needs_decision = attempt.status in UNSETTLED or not has_no_customer
+        return f"{attempt.status}, and Stripe rejected the request: {error}", needs_decision
+    recorded = record_results(db, attempt, charges)
+    if reason := check_own_charges(recorded) or check_ledger(attempt, recorded):
+        return reason, True
+    if result := confirmed_result(attempt, recorded):
+        return result, False
+    if reason := check_other_charges(db, attempt, charges) or check_pending(attempt, recorded):
+        return reason, True
+    if attempt.status not in RETRIABLE:
+        return f"{attempt.status}, and Stripe has no charge with this name", False
+    return start_new_attempt(db, attempt, retries)
+
+
+# Step 1: read the charges.
+
+
+def read_charges(api: stripe.StripeClient, customer: str) -> list[Charge]:
+    """Returns all charges of a customer. Raises an error if the account does not have the customer."""
+    # Stripe's search can lag and miss a charge. A list cannot.
+    pages = api.v1.payment_intents.list({"customer": customer, "limit": 100})
+    charges = [
+        Charge(each.metadata.to_dict().get("attempt"), RESULTS.get(each.status, "pending"), each)
+        for each in pages.auto_paging_iter()
+    ]
+    if not charges:  # The list can also be empty because the key belongs to another account.
+        api.v1.customers.retrieve(customer)
+    return charges
+
+
+# Step 2: record this payment's results.
+
+
+def record_results(db: psycopg.Connection, attempt: Attempt, charges: list[Charge]) -> Recorded:
+    """Records the results of all attempts of the payment, because an earlier one can still succeed."""
+    own = [
+        (int(match[2]), charge)
+        for charge in charges
+        if (match := NAME.fullmatch(charge.name or "")) and match[1] == str(attempt.payment)
+    ]
+    is_unexpected = False
+    with db.transaction():  # A timeout must not leave an unexpected charge recorded but unreported.
+        for number, (_, result, intent) in own:
+            [(alert,)] = db.execute(RECORD, (attempt.payment, number, intent.amount, result))
+            is_unexpected |= alert
+        status, in_ledger = db.execute(STATE, (attempt.payment,)).fetchone() or (attempt.status, None)
+    results = [charge.result for number, charge in own if number == attempt.number]
+    return Recorded(own, results, is_unexpected, status, in_ledger)
+
+
+# Step 3: find a reason to ask. Each `check_` function returns a reason, or `None`.
+
+
+def check_own_charges(recorded: Recorded) -> str | None:
+    """Asks about a charge that is unexpected, or that waits for the customer."""
+    if recorded.is_unexpected or recorded.results.count("paid") > 1:
+        return "this payment has an unexpected charge, which may need a refund"
+    for number, (_, result, intent) in reversed(recorded.charges):  # The oldest is first.
+        if result == "pending" and intent.status != "processing":
+            advice = "Contact the customer, or cancel the charge in Stripe"
+            return f"attempt {number} has the status {intent.status}. {advice}"
+    return None
+
+
+def check_ledger(attempt: Attempt, recorded: Recorded) -> str | None:
+    """Asks about money in the ledger, such as a transfer, unless Stripe's charge has paid in full."""
+    if attempt.status not in UNSETTLED or recorded.in_ledger is None:
+        return None
+    charged = sum(charge.intent.amount for _, charge in recorded.charges if charge.result == "paid")
+    if recorded.status == "paid" and charged == attempt.amount:
+        return None
+    amounts = f"the amount is {attempt.amount} cents, the ledger has {recorded.in_ledger}"
+    advice = "Add a new payment if more is owed, and set this payment to paid"
+    if recorded.status == "pending":
+        advice = "Check the pending charge"
+    return f"{amounts}, and Stripe has {charged}. {advice}"
+
+
+def confirmed_result(attempt: Attempt, recorded: Recorded) -> str | None:
+    """Returns the result that Stripe has confirmed, or `None` if the attempt still has no result."""
+    if attempt.status in UNSETTLED and recorded.in_ledger is not None:
+        return "paid"  # `check_ledger` has compared the amounts.
+    if recorded.results and recorded.status not in RETRIABLE:
+        return ", ".join(recorded.results)
+    return None
+
+
+def check_other_charges(db: psycopg.Connection, attempt: Attempt, charges: list[Charge]) -> str | None:
+    """Asks about a charge that your support team, or a worker with other names, may have made."""
+    period = relevant_period(attempt, charges)
+    for name, result, intent in charges:
+        if result == "declined" or (period and not period[0] <= intent.created <= period[1]):
+            continue
+        if name is None and intent.amount == attempt.amount and attempt.status in UNSETTLED:
+            return f"{attempt.customer} has a charge of this amount without a name. Check {intent.id}"
+        if name is not None and not is_recognized(db, name):
+            return f"{attempt.customer} has a charge with the unrecognized name {name}. Check PREFIX"
+    return None
+
+
+def relevant_period(attempt: Attempt, charges: list[Charge]) -> tuple[float, float] | None:
+    """Returns the first and last time at which another charge can be for this payment, if limited."""
+    start = attempt.started_at
+    if attempt.status == "rejected" and attempt.number > 1:  # Only Stripe has the first attempt's time.
+        first = f"{PREFIX}{attempt.payment}:1"
+        start = min((charge.intent.created for charge in charges if charge.name == first), default=None)
+    if not start or attempt.status in ("unknown", "pending"):
+        return None
+    # An earlier charge is for something else. A later charge matters only before a new attempt.
+    end = math.inf if attempt.status == "rejected" else start + DAY
+    return start - CLOCK_SKEW, end
 
 
 def is_recognized(db: psycopg.Connection, name: str) -> bool:
@@ -45,70 +198,25 @@ def is_recognized(db: psycopg.Connection, name: str) -> bool:
     return row == (match[1],)
 
 
-def resolve(
-    db: psycopg.Connection, api: stripe.StripeClient, row: tuple[Any, ...], retries: bool
-) -> tuple[str, bool]:
-    """Resolves one attempt. Returns a description, and whether a person must decide."""
-    payment, attempt, amount, customer, status, started_at = row
-    try:  # Stripe's search can lag and miss a charge. A list cannot.
-        pages = api.v1.payment_intents.list({"customer": customer, "limit": 100})
-        intents = [(each.metadata.to_dict().get("attempt"), each) for each in pages.auto_paging_iter()]
-    except stripe.InvalidRequestError as error:
-        has_no_customer = error.code == "resource_missing" or error.param == "customer"
-        needs_decision = status in UNSETTLED or not has_no_customer
-        return f"{status}, and Stripe rejected the request: {error}", needs_decision
-    results: list[tuple[int, str]] = []
-    is_unexpected, stalled, charged = False, None, 0
-    with db.transaction():  # A timeout must not leave an unexpected charge recorded but unreported.
-        for name, intent in intents:  # An earlier attempt can also have succeeded in the meantime.
-            if (match := NAME.fullmatch(name or "")) and match[1] == str(payment):
-                number, result = int(match[2]), RESULTS.get(intent.status, "pending")
-                [(alert,)] = db.execute(RECORD, (payment, number, intent.amount, result))
-                is_unexpected |= alert
-                charged += intent.amount if result == "paid" else 0
-                results.append((number, result))
-                if result == "pending" and intent.status != "processing":
-                    stalled = f"attempt {number} has the status {intent.status}"
-        new_status, in_ledger = db.execute(STATE, (payment,)).fetchone() or (status, None)
-    own = [result for number, result in results if number == attempt]
-    if is_unexpected or own.count("paid") > 1:
-        return "this payment has an unexpected charge, which may need a refund", True
-    if stalled:
-        return f"{stalled}. Contact the customer, or cancel the charge in Stripe", True
-    if status in UNSETTLED and in_ledger is not None:
-        if new_status == "paid" and charged == amount:
-            return "paid", False
-        amounts = f"the amount is {amount} cents, the ledger has {in_ledger}, and Stripe has {charged}"
-        advice = "Add a new payment if more is owed, and set this payment to paid"
-        return f"{amounts}. {'Check the pending charge' if new_status == 'pending' else advice}", True
-    if own and new_status not in RETRIABLE:
-        return ", ".join(own), False
-    if status == "rejected" and attempt > 1:  # Only Stripe can still have the first attempt's time.
-        first = f"{PREFIX}{payment}:1"
-        started_at = min((intent.created for name, intent in intents if name == first), default=None)
-    # Your support team, or a worker that builds its names differently, may have charged this payment.
-    for name, intent in intents:
-        if RESULTS.get(intent.status) == "declined":
-            continue
-        if started_at and status not in ("unknown", "pending"):
-            # A later charge matters only before a new attempt. An earlier charge is for something else.
-            delay = intent.created - started_at
-            if delay < -CLOCK_SKEW or (delay > DAY and status != "rejected"):
-                continue
-        if name is None and intent.amount == amount and status in UNSETTLED:
-            return f"{customer} has a charge of this amount without a name. Check {intent.id}", True
-        if name is not None and not is_recognized(db, name):
-            return f"{customer} has a charge with the unrecognized name {name}. Check PREFIX", True
-    if status == "pending":
-        return "pending, but Stripe has no such charge. Check STRIPE_API_KEY and the customer", True
-    if any(result == "pending" for _, result in results):
-        return "an earlier attempt can still succeed. Cancel it in Stripe first", True
-    if status not in RETRIABLE:
-        return f"{status}, and Stripe has no charge with this name", False
+def check_pending(attempt: Attempt, recorded: Recorded) -> str | None:
+    """Asks about a pending charge that Stripe does not have, or that belongs to an earlier attempt."""
+    if attempt.status == "pending":
+        return "pending, but Stripe has no such charge. Check STRIPE_API_KEY and the customer"
+    if any(charge.result == "pending" for _, charge in recorded.charges):
+        return "an earlier attempt can still succeed. Cancel it in Stripe first"
+    return None
+
+
+# Step 4: start a new attempt.
+
+
+def start_new_attempt(db: psycopg.Connection, attempt: Attempt, retries: bool) -> tuple[str, bool]:
+    """Lets the scheduler charge an unknown or rejected payment again, if `retries` is true."""
     if not retries:
-        advice = "Correct the cause. " if status == "rejected" else ""
-        return f"{status}, and Stripe has no charge. {advice}Pass --new-attempts to charge again", True
-    if started := db.execute(NEW_ATTEMPT, (payment, attempt)).fetchone():
+        advice = "Correct the cause. " if attempt.status == "rejected" else ""
+        advice += "Pass --new-attempts to charge again"
+        return f"{attempt.status}, and Stripe has no charge. {advice}", True
+    if started := db.execute(NEW_ATTEMPT, (attempt.payment, attempt.number)).fetchone():
         return f"not charged. Started attempt {started[0]}", False
     return "not charged, but the payment's attempt or status has changed. Check its row", True
 
@@ -142,7 +250,7 @@ def main() -> int:
         if missing := set(options.ids) - {str(row[0]) for row in rows}:
             parser.error(f"no attempt to resolve for {sorted(missing)}. For {PREFIX}42:1, pass 42")
         for row in rows:
-            description, needs_decision = resolve(db, api, row, options.new_attempts)
+            description, needs_decision = resolve(db, api, Attempt(*row), options.new_attempts)
             print(f"{PREFIX}{row[0]}:{row[1]}: {description}", flush=True)
             undecided += needs_decision
     print(f"checked {len(rows)} attempts, of which {undecided} need your decision")
