@@ -1,8 +1,9 @@
--- The tables and functions that all three projects use. Load this file into an empty PostgreSQL database.
+-- The tables and functions that all three projects use, for PostgreSQL 13 or later.
+-- Loading this file again applies no edits. docs/tasks/charge-once.md shows how to change a function.
 
 -- For another type of ID, such as BIGINT, UUID or TEXT, change payments.id, ledger.payment and
 -- billing_cursor.after. The functions and the programs need no change. In an existing database,
--- also drop and create both functions in one transaction, because they keep the ID's earlier type.
+-- also drop both functions and create them with their timeouts, in one transaction: they keep the earlier type.
 -- Two rows for one invoice are charged twice. Add a key for what you bill: invoice TEXT NOT NULL UNIQUE.
 CREATE TABLE payments (
     id INT PRIMARY KEY,
@@ -29,13 +30,13 @@ CREATE UNIQUE INDEX one_charge_per_attempt ON ledger (payment, attempt) WHERE st
 
 -- The last ID that Celery's beat task has published. The other schedulers keep it in memory.
 CREATE TABLE billing_cursor (after INT);
-INSERT INTO billing_cursor VALUES (NULL);
+INSERT INTO billing_cursor SELECT NULL WHERE NOT EXISTS (SELECT FROM billing_cursor);
 
 -- Returns the payment if this attempt may call the provider. Commit before you call the provider.
 -- Stripe can forget an idempotency key after 24 hours, and would then charge again. An attempt that
 -- has had no result for 20 hours therefore becomes 'unknown', and is not returned. So does a
 -- payment whose attempt or charge is already in the ledger, because outdated values have overwritten it.
-CREATE OR REPLACE FUNCTION start_attempt(payment_id payments.id%TYPE, attempt_number INT)
+CREATE FUNCTION start_attempt(payment_id payments.id%TYPE, attempt_number INT)
 RETURNS SETOF payments AS $$
 BEGIN
     RETURN QUERY WITH updated AS (
@@ -102,10 +103,11 @@ END $$ LANGUAGE plpgsql;
 -- Timeouts. The server must cancel a blocked query before the programs abandon it after 10 seconds.
 ALTER FUNCTION start_attempt SET lock_timeout = '3s';
 ALTER FUNCTION record_result SET lock_timeout = '3s';
-DO $$ -- For all other queries. If the programs use another role, replace SESSION_USER with its name.
-DECLARE alter_role TEXT := format('ALTER ROLE SESSION_USER IN DATABASE %I ', current_database());
-BEGIN
-    EXECUTE alter_role || 'SET lock_timeout = ''3s''';
-    -- Delete this setting on Windows, or before PostgreSQL 14 (15 on macOS).
-    EXECUTE alter_role || 'SET client_connection_check_interval = ''100ms''';
+-- For all other queries. This role setting only cancels the queries of clients that have disconnected,
+-- so other applications can share the role. If the programs use another role, replace SESSION_USER with its name.
+DO $$ BEGIN
+    EXECUTE format('ALTER ROLE SESSION_USER IN DATABASE %I SET client_connection_check_interval = 100', current_database());
+EXCEPTION WHEN undefined_object OR invalid_parameter_value THEN -- On Windows, or before PostgreSQL 14 (15 on macOS).
+    RAISE WARNING 'this server cannot cancel the queries of disconnected clients, so a migration can exhaust its connections. '
+        'Give the payment programs a dedicated role, and run: ALTER ROLE that_role SET lock_timeout = ''3s''';
 END $$;

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import os
 import pwd
+import shutil
 import signal
 import subprocess
 import sys
@@ -31,6 +32,8 @@ UNPACKED_MARIADB = ROOT / "target/mariadb"
 UNPACKED_PGBOUNCER = ROOT / "target/pgbouncer"
 #: The directory into which `make install-services` installs MySQL.
 INSTALLED_MYSQL = ROOT / "target/mysql"
+#: The same for the oldest PostgreSQL that the payment projects support.
+OLD_POSTGRESQL = ROOT / "target/postgresql-13"
 #: The user that runs the databases if the tests run as root. PostgreSQL does not start as root.
 UNPRIVILEGED = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
 
@@ -97,9 +100,11 @@ def schema(dialect: str) -> tuple[str, ...]:
 
 
 @contextlib.contextmanager
-def running_postgresql(directory: Path) -> Generator[Database, None, None]:
-    """Starts PostgreSQL, which writes its log to `directory`."""
-    programs = _postgresql_programs()
+def running_postgresql(
+    directory: Path, programs: Path | None = None
+) -> Generator[Database, None, None]:
+    """Starts PostgreSQL, which writes its log to `directory`. `programs` selects an installation."""
+    programs = programs or _postgresql_programs()
     server = Database("postgresql", free_port(), name="postgres")
     with _data_directory() as data:
         options = {"cwd": data, **_as_unprivileged()}
@@ -119,6 +124,18 @@ def running_postgresql(directory: Path) -> Generator[Database, None, None]:
         # SIGKILL would leak PostgreSQL's shared memory. SIGQUIT is its immediate shutdown.
         with _serving(server, command, directory / "postgresql.log", signal.SIGQUIT, options):
             yield server.create("app")
+
+
+@contextlib.contextmanager
+def running_old_postgresql(directory: Path) -> Generator[Database, None, None]:
+    """Starts the oldest supported PostgreSQL, which writes its log to `directory`."""
+    if not (OLD_POSTGRESQL / ".ready").exists():
+        pytest.fail("PostgreSQL 13 is not installed. Run `make install-services`.", pytrace=False)
+    # The user nobody may be unable to enter the clone, so the server runs from a copy.
+    with _data_directory() as copy:
+        shutil.copytree(OLD_POSTGRESQL, copy, symlinks=True, dirs_exist_ok=True)
+        with running_postgresql(directory, copy / "bin") as database:
+            yield database
 
 
 @contextlib.contextmanager

@@ -4,6 +4,8 @@ SERVICES := target/services
 # Celery 5.5 handles RabbitMQ's delayed delivery differently from the version in .venv.
 OLD_CELERY := target/celery-5.5.3
 OLD_RABBITMQ := target/rabbitmq-3.13
+# The oldest version that the payment projects support.
+OLD_POSTGRESQL := target/postgresql-13
 MARIADB := target/mariadb
 MYSQL := target/mysql
 DATABASE_DRIVERS := .venv/.database-drivers-ready
@@ -19,7 +21,7 @@ check-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
-install-services: install-servers $(SERVICES)/.ready $(MYSQL)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs for test-long and test-services; needs micromamba
+install-services: install-servers $(SERVICES)/.ready $(MYSQL)/.ready $(OLD_POSTGRESQL)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs for test-long and test-services; needs micromamba
 
 $(SERVICES)/.ready: tests/services/packages.txt
 	@command -v micromamba >/dev/null || \
@@ -32,6 +34,11 @@ $(SERVICES)/.ready: tests/services/packages.txt
 $(MYSQL)/.ready: | $(SERVICES)/.ready
 	rm -rf $(MYSQL)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(MYSQL)" --override-channels --channel conda-forge mysql-server=8.4
+	@touch $@
+
+$(OLD_POSTGRESQL)/.ready: | $(MYSQL)/.ready
+	rm -rf $(OLD_POSTGRESQL)
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(OLD_POSTGRESQL)" --override-channels --channel conda-forge postgresql=13
 	@touch $@
 
 # conda-forge has no MariaDB server. Unpacking Debian's packages needs no root access and starts no service.

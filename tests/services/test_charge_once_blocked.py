@@ -27,15 +27,16 @@ __all__ = ["shop"]
 
 OLDEST_WAIT = """SELECT coalesce(max(date_part('epoch', now() - query_start)), 0), count(*)
     FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"""
+WAITING = """SELECT pid, query_start FROM pg_stat_activity
+    WHERE datname = current_database() AND wait_event_type = 'Lock'"""
 
 
 def test_server_cancels_an_abandoned_query(postgresql: Database, tmp_path: Path) -> None:
     db = create_database(postgresql, tmp_path.name)
     with running_pgbouncer(db, tmp_path) as pooled, db.connect() as migration:
-        assert pooled.query("SHOW lock_timeout") == [("3s",)]
         migration.execute("LOCK payments")
         with contextlib.closing(pooled.connect()) as client:
-            client.pgconn.send_query(b"SET LOCAL lock_timeout = 0; SELECT FROM payments")
+            client.pgconn.send_query(b"SELECT FROM payments")
             wait_until("the query waits", db.blocked_statements)
         wait_until("the query is cancelled", lambda: not db.blocked_statements())
 
@@ -77,7 +78,7 @@ def test_index_build_leaves_no_query_behind_and_loses_no_alert(shop: Shop, route
         samples, end = [], time.monotonic() + 13
         while time.monotonic() < end or not script.done():
             samples += db.query(OLDEST_WAIT)
-            assert samples[-1][0] < 10, "a query has outlived its client's timeout"
+            assert samples[-1][0] < 9, "a write has no lock timeout"
             time.sleep(0.2)
         assert 2 <= max(count for _, count in samples) <= 4
         assert script.result().returncode == 2
@@ -111,3 +112,31 @@ def test_saturated_pgbouncer_adds_no_connections_while_reads_are_blocked(shop: S
         migration.commit()
         shop.wait_for_ledger(60)
     assert len(shop.provider.charges()) == 59  # One card is declined.
+
+
+@pytest.mark.full_load
+@pytest.mark.parametrize("route", ["direct", "pgbouncer"])
+@for_projects()
+def test_alter_table_leaves_no_abandoned_query_waiting(shop: Shop, route: str) -> None:
+    db = shop.database
+    write(shop, QUICK_RETRIES[shop.name])
+    with contextlib.ExitStack() as stack:
+        if route == "pgbouncer":
+            pooled = stack.enter_context(running_pgbouncer(db, shop.directory))
+            shop.environment["DATABASE_URL"] = pooled.url
+        shop.serve("scheduler", "worker")
+        shop.wait_for_ledger(3)
+        migration = stack.enter_context(db.connect())
+        # The scheduler's reads have no lock timeout, so it abandons each of them after 10 seconds.
+        migration.execute("ALTER TABLE payments ADD note TEXT")
+        queries: set[tuple[object, ...]] = set()
+
+        def only_a_later_query_waits() -> bool:
+            waiting = db.query(WAITING)
+            queries.update(waiting)
+            return len(waiting) == 1 and len(queries) > 1
+
+        shop.wait_until("the next query has replaced the abandoned one", only_a_later_query_waits)
+        migration.commit()
+        add_payments(db, 4, 4)
+        shop.wait_for_ledger(4)

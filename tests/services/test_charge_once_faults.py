@@ -253,13 +253,12 @@ def test_injected_bug_is_caught(bug: str, tmp_path: Path, server: Server, postgr
     old, new, violation = BUGS[bug]
     schema = (EXAMPLE / "schema.sql").read_text()
     assert schema.count(old) == 1
-    functions = schema[schema.index("CREATE OR REPLACE") :].replace(old, new)
+    functions = schema[schema.index("CREATE FUNCTION") :].replace(old, new)
     provider = FaultyProvider()
     shop = Shop(Installation.in_clone("bullmq"), tmp_path, server, postgresql, provider)
     with contextlib.closing(shop):
-        shop.database.query(
-            f"DROP INDEX one_charge_per_attempt; DROP FUNCTION record_result; {functions}"
-        )
+        shop.database.query("DROP INDEX one_charge_per_attempt")
+        shop.database.query(f"DROP FUNCTION start_attempt, record_result; {functions}")
         billing = Billing(shop, provider, PERIOD)
         billing.run(disturbs=False)
         assert violation in " ".join(billing.violations())

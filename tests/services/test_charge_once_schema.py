@@ -97,9 +97,9 @@ def test_ledger_without_attempts_never_gets_the_new_function(db: Database) -> No
         connection.execute("INSERT INTO ledger VALUES (0, 1, 'paid', NULL)")
         connection.execute("DROP FUNCTION start_attempt, record_result")
         with pytest.raises(psycopg.errors.NotNullViolation):
-            connection.execute(SCHEMA[SCHEMA.index("CREATE OR REPLACE") :])
+            connection.execute(SCHEMA[SCHEMA.index("CREATE FUNCTION") :])
 
 
 def test_schema_never_replaces_an_existing_record_result(db: Database) -> None:
     with pytest.raises(psycopg.errors.DuplicateFunction):
-        db.query(SCHEMA[SCHEMA.index("CREATE OR REPLACE") :])
+        db.query(FUNCTION)

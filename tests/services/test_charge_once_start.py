@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from databases import _postgresql_programs
+from databases import _postgresql_programs, running_old_postgresql
 from pages import blocks
 from polling import wait_until
 from process_groups import process_group
@@ -179,6 +179,17 @@ def test_second_run_keeps_the_users_database(home: Path, postgresql: Database) -
             assert not run.find(r"postgres +\|")
             assert run.stop(number) == 0
         database.query("UPDATE payments SET status = 'paid'")
+
+
+@pytest.mark.usefixtures("procfile")
+def test_oldest_postgresql_starts_with_a_warning(home: Path) -> None:
+    with (
+        running_old_postgresql(home / "log") as database,
+        terminal(home, IN_BULLMQ, f"DATABASE_URL={database.url} {START}") as run,
+    ):
+        run.expect("payment 1 is unpaid")
+        assert run.find(r"start +\| WARNING: .* a dedicated role")
+        assert run.stop() == 0
 
 
 @pytest.mark.usefixtures("procfile")

@@ -28,6 +28,25 @@ export async function checkSchema() {
 }
 
 /**
+ * Returns whether a statement changed a row. It cannot commit after its caller has timed out.
+ * @param {string} sql
+ * @param {unknown[]} values
+ */
+export async function update(sql, values) {
+  const db = await pool.connect()
+  try {
+    await db.query("BEGIN; SET LOCAL lock_timeout = '3s'")
+    const { rowCount } = await db.query(sql, values)
+    await db.query('COMMIT')
+    db.release()
+    return Boolean(rowCount)
+  } catch (error) {
+    db.release(true) // Closing the connection rolls the transaction back.
+    throw error
+  }
+}
+
+/**
  * Returns the payment, unless it is no longer unpaid. Throws if it is unknown.
  * @param {Attempt} attempt
  * @returns {Promise<Payment | undefined>}

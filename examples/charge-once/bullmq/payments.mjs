@@ -1,7 +1,7 @@
 // Publishes and charges payments. The programs and the unit tests call these two functions.
 
 import { addLockedBulk } from 'quorlock/bullmq'
-import { pool, recordResult, startAttempt } from './database.mjs'
+import { pool, recordResult, startAttempt, update } from './database.mjs'
 import { nameOf } from './names.mjs'
 import { callProvider } from './provider.mjs'
 
@@ -44,8 +44,8 @@ export async function publishPage(client, queue, after) {
   const results = await addLockedBulk(queue, jobs)
   // An unpaid row would be charged again once Redis and the provider have forgotten its name.
   for (const row of rows.filter((_, index) => results[index].status === 'done')) {
-    const { rowCount } = await pool.query(SET_UNKNOWN, [row.id, row.attempt])
-    if (rowCount) console.error(`${nameOf(row)} is done, but still unpaid. Run resolve.py`)
+    const isSet = await update(SET_UNKNOWN, [row.id, row.attempt])
+    if (isSet) console.error(`${nameOf(row)} is done, but still unpaid. Run resolve.py`)
   }
   return rows.length === PAGE ? rows[PAGE - 1].id : null
 }

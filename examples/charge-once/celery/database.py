@@ -65,6 +65,14 @@ def query(sql: str, *values: object) -> list[tuple[Any, ...]]:
         return db.execute(sql, values).fetchall()
 
 
+def update(sql: str, *values: object) -> bool:
+    """Returns whether a statement changed a row. It cannot commit after its caller has timed out."""
+    pool.open()
+    with pool.connection(TIMEOUT) as db, db.transaction():
+        db.execute("SET LOCAL lock_timeout = '3s'")
+        return db.execute(sql, values).rowcount > 0
+
+
 def start_attempt(payment: object, attempt: int) -> Payment | None:
     """Returns the payment, or `None` if it is no longer unpaid. Raises an error if it is unknown."""
     rows = query("SELECT amount, customer, payment_method FROM start_attempt(%s, %s)", payment, attempt)

@@ -15,7 +15,7 @@ UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
 NEXT_PAGE = f"{UNPAID} AND (id > %s OR %s::text IS NULL) ORDER BY id LIMIT {PAGE}"
 SET_UNKNOWN = """UPDATE payments
     SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
-    WHERE status = 'unpaid' AND id = %s AND attempt = %s RETURNING id"""
+    WHERE status = 'unpaid' AND id = %s AND attempt = %s"""
 stopping = threading.Event()
 
 
@@ -46,7 +46,7 @@ def publish_page(after: object) -> object:
     results = charge.lock_and_apply_many(jobs, threads=1)
     for row, result in zip(rows, results, strict=True):
         # An unpaid row would be charged again once Redis and the provider have forgotten its name.
-        if result.status == "done" and database.query(SET_UNKNOWN, *row):
+        if result.status == "done" and database.update(SET_UNKNOWN, *row):
             logging.error("%s is done, but still unpaid. Run resolve.py", result.name)
     return rows[-1][0] if len(rows) == PAGE else None
 

@@ -68,12 +68,14 @@ def run(*command: str, **options: Any) -> subprocess.CompletedProcess[str]:
 
 
 def psql(sql: str, *, check: bool = True) -> str:
-    """Runs statements in one transaction, and returns their output."""
+    """Runs statements in one transaction, and returns their output. `check` reports problems."""
     program = find("psql", advice="Install PostgreSQL's client.")
     url = os.environ["DATABASE_URL"].strip()
     result = run(program, "-XAtqw1", "-v", "ON_ERROR_STOP=1", "-f", "-", url, input=sql)
     if check and result.returncode:
         sys.exit(f"{result.stderr}Could not prepare the database. Check DATABASE_URL and schema.sql.")
+    for warning in re.findall("WARNING: .*", result.stderr) if check else ():
+        log("start", warning)
     return result.stdout.strip()
 
 

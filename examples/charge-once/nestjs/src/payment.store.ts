@@ -30,8 +30,12 @@ export class PaymentStore implements OnModuleInit {
 
   /** Returns `false` if the attempt is no longer unpaid. */
   async setUnknown({ id, attempt }: Attempt): Promise<boolean> {
-    const [, count] = await this.db.query<[unknown, number]>(SET_UNKNOWN, [id, attempt])
-    return count > 0
+    // In a transaction, the update cannot commit after this call has timed out.
+    return this.db.transaction(async (db) => {
+      await db.query("SET LOCAL lock_timeout = '3s'")
+      const [, count] = await db.query<[unknown, number]>(SET_UNKNOWN, [id, attempt])
+      return count > 0
+    })
   }
 
   /** Returns the payment, unless it is no longer unpaid. Throws if it is unknown. */
