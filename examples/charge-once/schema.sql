@@ -1,9 +1,9 @@
 -- The tables and functions that all three projects use, for PostgreSQL 13 or later.
--- Loading this file again applies no edits. docs/tasks/charge-once.md shows how to change a function.
+-- Loading this file again replaces no table or function. docs/tasks/charge-once.md shows how to change a function.
 
 -- For another type of ID, such as BIGINT, UUID or TEXT, change payments.id, ledger.payment and
 -- billing_cursor.after. The functions and the programs need no change. In an existing database,
--- also drop both functions and create them with their timeouts, in one transaction: they keep the earlier type.
+-- both functions keep the earlier type: export them, change the type of payment_id, and drop and load them in one transaction.
 -- Two rows for one invoice are charged twice. Add a key for what you bill: invoice TEXT NOT NULL UNIQUE.
 CREATE TABLE payments (
     id INT PRIMARY KEY,
@@ -104,7 +104,7 @@ END $$ LANGUAGE plpgsql;
 ALTER FUNCTION start_attempt SET lock_timeout = '3s';
 ALTER FUNCTION record_result SET lock_timeout = '3s';
 -- For all other queries. This role setting only cancels the queries of clients that have disconnected,
--- so other applications can share the role. If the programs use another role, replace SESSION_USER with its name.
+-- so other applications can share the role. If the programs use another role, also run this statement as that role.
 DO $$ BEGIN
     EXECUTE format('ALTER ROLE SESSION_USER IN DATABASE %I SET client_connection_check_interval = 100', current_database());
 EXCEPTION WHEN undefined_object OR invalid_parameter_value THEN -- On Windows, or before PostgreSQL 14 (15 on macOS).

@@ -27,7 +27,7 @@ __all__ = ["shop"]
 
 OLDEST_WAIT = """SELECT coalesce(max(date_part('epoch', now() - query_start)), 0), count(*)
     FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"""
-WAITING = """SELECT pid, query_start FROM pg_stat_activity
+WAITING = """SELECT pid, query_start, query FROM pg_stat_activity
     WHERE datname = current_database() AND wait_event_type = 'Lock'"""
 
 
@@ -118,6 +118,9 @@ def test_saturated_pgbouncer_adds_no_connections_while_reads_are_blocked(shop: S
 @pytest.mark.parametrize("route", ["direct", "pgbouncer"])
 @for_projects()
 def test_alter_table_leaves_no_abandoned_query_waiting(shop: Shop, route: str) -> None:
+    def wait_until_ended(queries: set[tuple[object, ...]]) -> None:
+        shop.wait_until("the waiting queries have ended", lambda: queries.isdisjoint(db.query(WAITING)))
+
     db = shop.database
     write(shop, QUICK_RETRIES[shop.name])
     with contextlib.ExitStack() as stack:
@@ -127,16 +130,17 @@ def test_alter_table_leaves_no_abandoned_query_waiting(shop: Shop, route: str) -
         shop.serve("scheduler", "worker")
         shop.wait_for_ledger(3)
         migration = stack.enter_context(db.connect())
-        # The scheduler's reads have no lock timeout, so it abandons each of them after 10 seconds.
+        shop.provider.delay = 1
+        add_payments(db, 4, 7)
+        shop.wait_until("a payment is in progress", lambda: "payment:4:1" in shop.provider.calls)
         migration.execute("ALTER TABLE payments ADD note TEXT")
-        queries: set[tuple[object, ...]] = set()
-
-        def only_a_later_query_waits() -> bool:
-            waiting = db.query(WAITING)
-            queries.update(waiting)
-            return len(waiting) == 1 and len(queries) > 1
-
-        shop.wait_until("the next query has replaced the abandoned one", only_a_later_query_waits)
+        # Reads have no lock timeout, so their callers abandon them after 10 seconds.
+        shop.wait_until(
+            "a read waits", lambda: any("record_" not in row[2] for row in db.query(WAITING))
+        )
+        for _ in range(2):
+            shop.wait_until("a query waits", lambda: db.query(WAITING))
+            wait_until_ended(set(db.query(WAITING)))
         migration.commit()
-        add_payments(db, 4, 4)
-        shop.wait_for_ledger(4)
+        shop.wait_for_ledger(7)
+    assert len(shop.provider.charges()) == 6  # One card is declined.

@@ -132,7 +132,7 @@ def test_changed_functions_keep_their_timeouts_and_survive_another_load(
         shell(db, EXPORT.replace("record_result", name), tmp_path)
         file = tmp_path / f"{name}.sql"
         file.write_text(file.read_text().replace(old, new))
-        shell(db, IMPORT.replace("record_result", name), tmp_path)
+        shell(db, IMPORT.replace("record_result.sql", f"{name}.sql"), tmp_path)
     assert records_a_payment(db)
     assert db.query("TABLE billing_cursor") == [(1,)]
     for name, source, settings in db.query(FUNCTIONS):
@@ -141,6 +141,16 @@ def test_changed_functions_keep_their_timeouts_and_survive_another_load(
     before = contents(db)
     assert "already exists" in shell(db, LOAD, status=3)
     assert "already exists" in shell(db, WITHOUT_OPTIONS)
+    assert contents(db) == before
+
+
+def test_function_with_a_mistyped_table_is_not_loaded(db: Database, tmp_path: Path) -> None:
+    shell(db, LOAD)
+    before = contents(db)
+    shell(db, EXPORT, tmp_path)
+    file = tmp_path / "record_result.sql"
+    file.write_text(file.read_text().replace("-- Add your own", "DELETE FROM ordrs; --"))
+    assert '"ordrs" does not exist' in shell(db, IMPORT, tmp_path, status=1)
     assert contents(db) == before
 
 

@@ -426,3 +426,14 @@ def test_empty_list_starts_no_attempt_unless_the_account_has_the_customer(
         patch.setattr(provider, "retrieve_customer", lambda customer: reply)
         assert (retry(db)[0], state(db)) == (status, ("unknown", []))
     assert "Started attempt 2" in resolved(db)
+
+
+@pytest.mark.parametrize("migration", ["CREATE INDEX ON payments (customer)", "LOCK payments"])
+def test_script_starts_no_attempt_after_waiting_for_a_migration(
+    db: Database, provider: Provider, migration: str
+) -> None:
+    db.query("UPDATE payments SET status = 'unknown', started = 1")
+    with ThreadPoolExecutor() as threads, db.connect() as connection:
+        connection.execute(migration)
+        assert threads.submit(retry, db).result(60)[0] == 2
+    assert state(db) == ("unknown", [])

@@ -9,14 +9,18 @@ A restricted API key needs read access to PaymentIntents and to Customers.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import math
 import os
 import re
 import sys
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import psycopg
 import stripe
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
 
 PREFIX = "payment:"  # The same prefix as in your project.
 NAME = re.compile(rf"{re.escape(PREFIX)}(.+):(\d+)")
@@ -64,6 +68,14 @@ class Recorded(NamedTuple):
     is_unexpected: bool
     status: str
     in_ledger: int | None  # The cents of all paid ledger rows, including transfers, if there are any.
+
+
+@contextlib.contextmanager
+def transaction(db: psycopg.Connection) -> Generator[None, None, None]:
+    """Fails instead of waiting for a migration, after which Stripe's charges would be outdated."""
+    with db.transaction():
+        db.execute("SET LOCAL lock_timeout = '3s'")
+        yield
 
 
 def resolve(
@@ -115,7 +127,7 @@ def record_results(db: psycopg.Connection, attempt: Attempt, charges: list[Charg
         if (match := NAME.fullmatch(charge.name or "")) and match[1] == str(attempt.payment)
     ]
     is_unexpected = False
-    with db.transaction():  # A timeout must not leave an unexpected charge recorded but unreported.
+    with transaction(db):  # A timeout must not leave an unexpected charge recorded but unreported.
         for number, (_, result, intent) in own:
             [(alert,)] = db.execute(RECORD, (attempt.payment, number, intent.amount, result))
             is_unexpected |= alert
@@ -131,7 +143,8 @@ def check_own_charges(recorded: Recorded) -> str | None:
     """Asks about a charge that is unexpected, or that waits for the customer."""
     if recorded.is_unexpected or recorded.results.count("paid") > 1:
         return "this payment has an unexpected charge, which may need a refund"
-    for number, (_, result, intent) in reversed(recorded.charges):  # The oldest is first.
+    # Stripe lists the newest charge first, so this reports the oldest.
+    for number, (_, result, intent) in reversed(recorded.charges):
         if result == "pending" and intent.status != "processing":
             advice = "Contact the customer, or cancel the charge in Stripe"
             return f"attempt {number} has the status {intent.status}. {advice}"
@@ -192,7 +205,8 @@ def is_recognized(db: psycopg.Connection, name: str) -> bool:
     if (match := NAME.fullmatch(name)) is None:
         return False
     try:
-        row = db.execute(KNOWN, (match[1], match[1])).fetchone()
+        with transaction(db):
+            row = db.execute(KNOWN, (match[1], match[1])).fetchone()
     except psycopg.DataError:
         return False
     return row == (match[1],)
@@ -216,7 +230,9 @@ def start_new_attempt(db: psycopg.Connection, attempt: Attempt, retries: bool) -
         advice = "Correct the cause. " if attempt.status == "rejected" else ""
         advice += "Pass --new-attempts to charge again"
         return f"{attempt.status}, and Stripe has no charge. {advice}", True
-    if started := db.execute(NEW_ATTEMPT, (attempt.payment, attempt.number)).fetchone():
+    with transaction(db):
+        started = db.execute(NEW_ATTEMPT, (attempt.payment, attempt.number)).fetchone()
+    if started:
         return f"not charged. Started attempt {started[0]}", False
     return "not charged, but the payment's attempt or status has changed. Check its row", True
 
@@ -246,7 +262,8 @@ def main() -> int:
     with psycopg.connect(
         database_url, autocommit=True, prepare_threshold=None, connect_timeout=10
     ) as db:
-        rows = [row for row in db.execute(OPEN) if not options.ids or str(row[0]) in options.ids]
+        with transaction(db):
+            rows = [row for row in db.execute(OPEN) if not options.ids or str(row[0]) in options.ids]
         if missing := set(options.ids) - {str(row[0]) for row in rows}:
             parser.error(f"no attempt to resolve for {sorted(missing)}. For {PREFIX}42:1, pass 42")
         for row in rows:
