@@ -54,6 +54,13 @@ pub enum Script {
     FailedWriteBack,
     /// A server is added while another server is guarded, and loses its data before the two can be compared.
     AddedServerLosesData,
+    /// A lease with a TTL of 1.2 s needs a slow server, because a fast server lacks its key and cannot store it.
+    SlowServer {
+        /// The slow server's response time.
+        round_trip_ms: u64,
+        /// Deletes the key on the other fast server, without recording a fault, so that the lease is lost.
+        loses_key: bool,
+    },
 }
 
 impl Script {
@@ -84,6 +91,15 @@ impl Script {
             }
             (Script::FailedWriteBack, _) => release_after_failed_write_back(stage).await,
             (Script::AddedServerLosesData, _) => wipe_added_server(stage).await,
+            (
+                Script::SlowServer {
+                    round_trip_ms,
+                    loses_key,
+                },
+                _,
+            ) => {
+                renew_on_slow_server(stage, round_trip_ms, loses_key).await;
+            }
             (_, workload) => panic!("{self:?} cannot run with {workload:?}"),
         }
     }
@@ -248,6 +264,27 @@ async fn wipe_added_server(stage: &Arc<Stage>) {
         stage.world.now() > began + 5_000_000,
         "the wait must exceed the limit of Progress"
     );
+}
+
+async fn renew_on_slow_server(stage: &Arc<Stage>, round_trip_ms: u64, loses_key: bool) {
+    let (full, fast, slow, world) = (0, 1, 2, &stage.world);
+    world.with_net(|net, now| {
+        let (nodes, until) = (1 << full, now + 10_000_000);
+        net.trouble(now, &Trouble::Fill { nodes, until });
+    });
+    let lock = stage.clients[FIRST].mutex(&stage.names[0]);
+    let guard = Arc::new(lock.acquire(()).await.expect("the lock is free"));
+    let mut user = User::new(stage, FIRST, 0);
+    let holder = user.watch(&[0], &guard);
+    let one_way = round_trip_ms * 500;
+    world.net().wires[FIRST * world.plan.servers() + slow].delay = (one_way, one_way);
+    sleep(world.plan.ttl * 3).await;
+    if loses_key {
+        assert!(guard.is_held(), "the lease must still be held");
+        world.net().servers[fast].wipe();
+    }
+    sleep(world.plan.ttl * 2).await;
+    user.release_guard(&[0], holder, guard).await;
 }
 
 async fn sleep_ms(ms: u64) {

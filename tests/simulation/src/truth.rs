@@ -10,7 +10,7 @@ use quorlock::testing::types::{OwnerLabel, OwnerToken};
 use quorlock::{Error, ErrorKind, Result, TicketState};
 use tokio::time::sleep;
 
-use crate::judge::causes::{Answer, Demand, Reach, StoredKey, Truth};
+use crate::judge::causes::{Answer, Demand, Reach, StoredKey, Truth, Usable};
 use crate::net::disturbances::NEVER;
 use crate::net::micros;
 use crate::sockets::node_of_url;
@@ -131,7 +131,11 @@ impl Stage {
                 0 => micros(SAMPLE_INTERVAL),
                 until => until + micros(plan.recovery()),
             };
-            nodes.push((node, usable_from.max(net.wires[route].guarded_at)));
+            nodes.push(Usable {
+                node,
+                since: usable_from.max(net.wires[route].guarded_at),
+                fast_since: net.disturbances.slow_until(client, node),
+            });
         }
         Reach(nodes)
     }

@@ -435,7 +435,7 @@ impl User {
         world.judge().write(world.now(), number);
     }
 
-    async fn release_guard(&mut self, places: &[usize], number: u64, guard: Arc<Guard>) {
+    pub(crate) async fn release_guard(&mut self, places: &[usize], number: u64, guard: Arc<Guard>) {
         let world = Arc::clone(&self.stage.world);
         let resource = places.first().copied().unwrap_or(0);
         world.judge().set_releasing(number, true);

@@ -137,3 +137,31 @@ fn release_must_reach_a_server_that_missed_a_write_back() {
 fn waiter_may_wait_until_an_added_server_can_be_compared() {
     assert_eq!(accepted(Script::AddedServerLosesData).of(Count::Wiped), 2);
 }
+
+/// A twelfth of the TTL in `Script::SlowServer`.
+const RESPONSE_TIME_MAX_MS: u64 = 100;
+
+fn slow_server(round_trip_ms: u64, loses_key: bool) -> Script {
+    Script::SlowServer {
+        round_trip_ms,
+        loses_key,
+    }
+}
+
+#[test]
+fn lease_must_be_renewed_if_a_majority_responds_within_a_twelfth_of_the_ttl() {
+    let counts = accepted(slow_server(RESPONSE_TIME_MAX_MS, false));
+    assert_eq!(counts.of(Count::Lost), 0);
+    reported(
+        slow_server(RESPONSE_TIME_MAX_MS, true),
+        None,
+        Oracle::Progress,
+        "lost its lease",
+    );
+}
+
+#[test]
+fn lease_may_be_lost_if_its_majority_needs_a_slower_server() {
+    let counts = accepted(slow_server(RESPONSE_TIME_MAX_MS + 1, false));
+    assert_eq!(counts.of(Count::Lost), 1);
+}

@@ -39,14 +39,35 @@ pub(crate) struct Truth {
     pub(crate) healed: Vec<u64>,
 }
 
-/// The servers on a client's node list, each with the time from which it responds to that client and may vote.
-pub(crate) struct Reach(pub(crate) Vec<(usize, u64)>);
+/// The servers on a client's node list.
+pub(crate) struct Reach(pub(crate) Vec<Usable>);
+
+/// Since when a client can use one server.
+pub(crate) struct Usable {
+    pub(crate) node: usize,
+    /// The time from which the server responds to the client and may vote.
+    pub(crate) since: u64,
+    /// The time from which all its responses were fast enough for a renewal.
+    pub(crate) fast_since: u64,
+}
 
 impl Reach {
     /// Returns since when one majority has been usable, without the servers in the bit mask `excluded`.
     fn majority_since(&self, excluded: u64) -> u64 {
-        let included = self.0.iter().filter(|(node, _)| excluded >> node & 1 == 0);
-        let mut times: Vec<u64> = included.map(|(_, since)| *since).collect();
+        self.majority_by(excluded, |server| server.since)
+    }
+
+    /// Returns the same for a renewal, which also needs fast responses.
+    fn fast_majority_since(&self, excluded: u64) -> u64 {
+        self.majority_by(excluded, |server| server.since.max(server.fast_since))
+    }
+
+    fn majority_by(&self, excluded: u64, since: fn(&Usable) -> u64) -> u64 {
+        let included = self
+            .0
+            .iter()
+            .filter(|server| excluded >> server.node & 1 == 0);
+        let mut times: Vec<u64> = included.map(since).collect();
         times.sort_unstable();
         times
             .get(quorum(self.0.len()) - 1)
@@ -374,7 +395,7 @@ impl Judge {
             } = lost;
             let since = truth.reach[client]
                 .as_ref()
-                .map_or(u64::MAX, |reach| reach.majority_since(0));
+                .map_or(u64::MAX, |reach| reach.fast_majority_since(0));
             self.count(Count::CauseChecked);
             // A broken reader can expire before it learns of the break, and its placeholder conflicts with no reader.
             let may_be_broken = self.checks_deadlines && self.causes.plan.shared;
@@ -407,7 +428,10 @@ impl Judge {
                 .iter()
                 .map(taken)
                 .fold(met, |all, nodes| all | nodes);
-            *blocked_at = reach.majority_since(taken).min(truth.now).max(*blocked_at);
+            *blocked_at = reach
+                .fast_majority_since(taken)
+                .min(truth.now)
+                .max(*blocked_at);
             !holder.is_given_up && !self.processes[holder.client].is_dead()
         });
         self.causes.renewing = renewing;

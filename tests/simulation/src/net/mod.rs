@@ -351,6 +351,7 @@ impl Net {
         if arrival.connection != wire.connection || wire.is_cut {
             return;
         }
+        let sent = unanswered.sent;
         if unanswered.ran.is_none() {
             unanswered.ran = Some(arrival.copy);
         } else if line.is_none() || unanswered.ran != Some(arrival.copy) {
@@ -393,6 +394,8 @@ impl Net {
             wire.replies = due.max(wire.replies).max(wire.blocked_until);
             wire.replies
         };
+        let ttl = self.plan.ttls[wire.client];
+        self.disturbances.response(index, ttl, sent, due);
         let reply = Event::Reply {
             wire: index,
             connection: arrival.connection,

@@ -111,6 +111,15 @@ impl Scenario {
                 ttl_ms: (10_000, 10_000),
                 ..base
             },
+            Script::SlowServer { .. } => Scenario {
+                workload: Workload::Users,
+                nodes: (3, 3),
+                ttl_ms: (1200, 1200),
+                delay_micros: (500, 500),
+                default_timeouts: 1000,
+                unguarded: 1000,
+                ..base
+            },
         }
     }
 }

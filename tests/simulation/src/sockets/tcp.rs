@@ -326,7 +326,10 @@ impl Net {
                     };
                     self.send_packet(at, id, Direction::ToClient, reply, 0);
                 }
-                Packet::Data(bytes) => self.receive(at, id, &bytes, next.sent),
+                Packet::Data(bytes) => {
+                    self.receive(at, id, &bytes, next.sent);
+                    self.record_response(at, id, next.sent);
+                }
                 Packet::Close => {
                     let session = self.sockets.sessions.remove(&id);
                     if session.is_some_and(|session| session.has_partial_command()) {
@@ -335,6 +338,18 @@ impl Net {
                 }
                 Packet::Accept | Packet::Refuse => unreachable!("only servers send these"),
             }
+        }
+    }
+
+    /// Records the response time of a request that was `sent` to a server, if the server has responded `now`.
+    fn record_response(&mut self, now: u64, id: usize, sent: u64) {
+        let socket = &self.sockets.sockets[id];
+        if let Some(last) = socket.to_client.back().filter(|last| last.sent == now)
+            && !sentinel::is_sentinel(socket.remote)
+        {
+            let ttl = self.plan.ttls[socket.client];
+            self.disturbances
+                .response(socket.route, ttl, sent, last.due);
         }
     }
 
