@@ -78,11 +78,16 @@ def run_worker(shop: Shop, queue: str) -> None:
     def on_ready(**_: Any) -> None:
         shop.records.sadd("ready", worker)
 
+    def on_delivery(task: Any, args: list[Any], **_: Any) -> None:
+        tag = task.request.properties["delivery_tag"]
+        shop.records.rpush("deliveries", f"{tag} {args[0]} {worker}")
+
     def on_failure(exception: BaseException, **_: Any) -> None:
         shop.records.rpush("failures", repr(exception))
 
     signals.worker_process_init.connect(on_process_start)
     signals.worker_ready.connect(on_ready)
+    signals.task_prerun.connect(on_delivery)
     signals.task_failure.connect(on_failure)
     options = ["--concurrency=3", f"--queues=celery,{queue}", "--without-mingle", "--without-gossip"]
     shop.app.worker_main(["--quiet", "worker", "--pool=prefork", f"--hostname={worker}", *options])

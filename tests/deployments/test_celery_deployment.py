@@ -2,6 +2,9 @@
 
 Two prefork workers are replaced in turn. Each receives SIGTERM while it runs jobs of 8 and 25 s, and
 while jobs of 0.3 s wait in the queue. All modes run concurrently, each with a separate server.
+
+Celery itself sometimes executes a message twice in a warm shutdown, so those repeats are not
+compared between modes. A ticket must prevent them too.
 """
 
 from __future__ import annotations
@@ -9,11 +12,13 @@ from __future__ import annotations
 import contextlib
 import sys
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
 import celery_shop
 import pytest
+from celery_copies import copied_by_celery
 from celery_shop import MODES, Shop
 from polling import wait_until
 from process_groups import process_group
@@ -35,6 +40,8 @@ class Result(NamedTuple):
 
     jobs: int
     repeated: int
+    #: The repeats that no copy by Celery explains.
+    unexplained: int
     failed: int
     unfinished: int
 
@@ -84,7 +91,8 @@ def deploy(mode: str, log_path: Path) -> Result:
             under_load("the worker exits", lambda: worker.poll() is not None)
             assert worker.returncode == 0
 
-        for queue, worker in [(queue, start(queue)) for queue in ("first", "second")]:
+        old = {queue: start(queue) for queue in ("first", "second")}
+        for queue, worker in old.items():
             replace(queue, worker)
 
         # A repeat can still be queued after every job has completed once.
@@ -93,8 +101,11 @@ def deploy(mode: str, log_path: Path) -> Result:
             pending() > 0 or records.exists("celery", "first", "second", "unacked")
         ):
             time.sleep(0.1)
-        repeated = sum(int(count) - 1 for count in records.hvals("starts"))
-        return Result(jobs, repeated, records.llen("failures"), max(0, pending()))
+        repeats = Counter({int(job): int(runs) - 1 for job, runs in records.hgetall("starts").items()})
+        stopped = {worker.pid for worker in old.values()}
+        unexplained = repeats - Counter(copied_by_celery(records.lrange("deliveries", 0, -1), stopped))
+        failed, unfinished = records.llen("failures"), max(0, pending())
+        return Result(jobs, repeats.total(), unexplained.total(), failed, unfinished)
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +122,7 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Result]:
 
 def is_worse(result: Result, plain: Result) -> bool:
     return (
-        result.repeated > plain.repeated
+        result.unexplained > plain.unexplained
         or result.failed > plain.failed
         or result.unfinished > plain.unfinished
     )
@@ -120,6 +131,18 @@ def is_worse(result: Result, plain: Result) -> bool:
 @pytest.mark.parametrize("mode", [mode for mode in MODES if mode != "injected bug"])
 def test_deployment_is_no_worse_than_with_plain_celery(results: dict[str, Result], mode: str) -> None:
     assert not is_worse(results[mode], results["plain"])
+
+
+@pytest.mark.parametrize("mode", ["ticket", "run-once ticket"])
+def test_ticket_also_prevents_the_repeats_of_celery(results: dict[str, Result], mode: str) -> None:
+    assert results[mode].repeated == 0
+
+
+def test_only_a_message_that_a_stopped_worker_has_restored_is_a_copy_by_celery() -> None:
+    restored, requeued = ["a 1 10", "a 1 20"], ["b 2 10", "c 2 20"]
+    by_the_same_worker, by_a_running_worker = ["d 3 10", "d 3 10"], ["e 4 20", "e 4 10"]
+    deliveries = [*restored, *requeued, *by_the_same_worker, *by_a_running_worker]
+    assert copied_by_celery(deliveries, stopped={10}) == [1]
 
 
 def test_client_that_closes_while_its_worker_drains_is_detected(results: dict[str, Result]) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import redis
+from celery_copies import copied_by_celery
 from polling import wait_until
 from process_groups import kill_group, process_group
 from quorlock import Client
@@ -27,23 +28,6 @@ JOBS = 8
 TIMEOUT = 60
 
 
-def copied_by_celery(deliveries: list[str], stopped: set[int]) -> list[int]:
-    """Returns the job of each message that a stopped worker executed and also restored to the queue.
-
-    In a warm shutdown, Celery's `AsynPool.flush` discards a task whose start its pool process has not
-    reported yet. The process still executes the task, but the message is never acknowledged. A limit
-    does not record completed jobs, so both copies must run.
-    """
-    copies = []
-    workers: dict[str, int] = {}
-    for tag, number, pid in map(str.split, deliveries):
-        if tag in workers:
-            assert workers[tag] in stopped - {int(pid)}, f"no shutdown explains a copy of job {number}"
-            copies.append(int(number))
-        workers[tag] = int(pid)
-    return copies
-
-
 def check_runs(records: Any, stopped: set[int]) -> None:
     """Waits for the backlog. Checks that no runs overlap, and that Quorlock adds and loses no run."""
     events: list[str] = []
@@ -55,7 +39,9 @@ def check_runs(records: Any, stopped: set[int]) -> None:
         events, deliveries = (
             records.pipeline().lrange("events", 0, -1).lrange("deliveries", 0, -1).execute()
         )
-        jobs = sorted([*range(JOBS), *copied_by_celery(deliveries, stopped)])
+        copies, tags = copied_by_celery(deliveries, stopped), {each.split()[0] for each in deliveries}
+        assert len(tags) + len(copies) == len(deliveries), f"no shutdown explains a copy: {deliveries}"
+        jobs = sorted([*range(JOBS), *copies])
         return len(events) >= 2 * len(jobs)
 
     wait_until("all jobs finish", have_finished, TIMEOUT)
