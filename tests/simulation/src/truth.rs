@@ -10,7 +10,7 @@ use quorlock::testing::types::{OwnerLabel, OwnerToken};
 use quorlock::{Error, ErrorKind, Result, TicketState};
 use tokio::time::sleep;
 
-use crate::judge::causes::{Answer, Demand, Reach, StoredKey, Truth, Usable};
+use crate::judge::causes::{Answer, Demand, Reach, StoredKey, Truth};
 use crate::net::disturbances::NEVER;
 use crate::net::micros;
 use crate::sockets::node_of_url;
@@ -24,9 +24,10 @@ impl Stage {
         loop {
             sleep(SAMPLE_INTERVAL).await;
             let displaced = std::mem::take(&mut self.world.net().displaced);
+            let responses = std::mem::take(&mut self.world.net().responses);
             if self.world.judge().has_work_in_progress() {
                 let truth = self.truth(None);
-                self.world.judge().sample(&truth, &displaced);
+                self.world.judge().sample(&truth, &displaced, &responses);
                 self.world.stop_if_violated();
             }
         }
@@ -131,11 +132,7 @@ impl Stage {
                 0 => micros(SAMPLE_INTERVAL),
                 until => until + micros(plan.recovery()),
             };
-            nodes.push(Usable {
-                node,
-                since: usable_from.max(net.wires[route].guarded_at),
-                fast_since: net.disturbances.slow_until(client, node),
-            });
+            nodes.push((node, usable_from.max(net.wires[route].guarded_at)));
         }
         Reach(nodes)
     }

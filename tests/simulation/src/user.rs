@@ -424,7 +424,11 @@ impl User {
             .judge()
             .acquired(world.now(), (self.client, places), guard);
         if renews(guard) {
-            world.judge().causes.expect_renewal(world.now(), number);
+            let (holder, owner) = ((number, self.client), owner_of(guard));
+            world
+                .judge()
+                .causes
+                .expect_renewal(world.now(), holder, owner);
         }
         guard.on_lost(move |loss| world.judge().lost(world.now(), number, loss));
         number

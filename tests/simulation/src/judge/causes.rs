@@ -15,6 +15,7 @@ use quorlock::testing::types::{BreakNotice, OwnerToken, quorum};
 use quorlock::{Loss, Mode};
 
 use crate::counts::Count;
+use crate::judge::response_times::{Responses, SlowResponses};
 use crate::judge::sharing::together;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
@@ -39,40 +40,25 @@ pub(crate) struct Truth {
     pub(crate) healed: Vec<u64>,
 }
 
-/// The servers on a client's node list.
-pub(crate) struct Reach(pub(crate) Vec<Usable>);
-
-/// Since when a client can use one server.
-pub(crate) struct Usable {
-    pub(crate) node: usize,
-    /// The time from which the server responds to the client and may vote.
-    pub(crate) since: u64,
-    /// The time from which all its responses were fast enough for a renewal.
-    pub(crate) fast_since: u64,
-}
+/// The servers on a client's node list, each with the time from which it responds to that client and may vote.
+pub(crate) struct Reach(pub(crate) Vec<(usize, u64)>);
 
 impl Reach {
     /// Returns since when one majority has been usable, without the servers in the bit mask `excluded`.
     fn majority_since(&self, excluded: u64) -> u64 {
-        self.majority_by(excluded, |server| server.since)
-    }
-
-    /// Returns the same for a renewal, which also needs fast responses.
-    fn fast_majority_since(&self, excluded: u64) -> u64 {
-        self.majority_by(excluded, |server| server.since.max(server.fast_since))
-    }
-
-    fn majority_by(&self, excluded: u64, since: fn(&Usable) -> u64) -> u64 {
-        let included = self
-            .0
-            .iter()
-            .filter(|server| excluded >> server.node & 1 == 0);
-        let mut times: Vec<u64> = included.map(since).collect();
+        let included = self.0.iter().filter(|(node, _)| excluded >> node & 1 == 0);
+        let mut times: Vec<u64> = included.map(|(_, since)| *since).collect();
         times.sort_unstable();
         times
             .get(quorum(self.0.len()) - 1)
             .copied()
             .unwrap_or(u64::MAX)
+    }
+
+    /// Returns the servers as a lease can use them: each only after its last response that was too slow.
+    fn after(&self, slow: &SlowResponses) -> Reach {
+        let later = |&(node, since): &(usize, u64)| (node, since.max(slow.fast_since(node)));
+        Reach(self.0.iter().map(later).collect())
     }
 }
 
@@ -186,8 +172,9 @@ pub(crate) struct Causes {
     open: BTreeSet<usize>,
     /// The owners that reached the application as guards. Every other owner belongs to an attempt.
     granted: BTreeSet<OwnerToken>,
-    /// For each holder with automatic renewal, the last time at which it could not use a majority.
-    renewing: BTreeMap<u64, u64>,
+    /// For each holder with automatic renewal, the last time at which it could not use a majority, and the responses
+    /// that were too slow for it.
+    renewing: BTreeMap<u64, (u64, SlowResponses)>,
     /// The losses that the next sample checks.
     losses: Vec<LostLease>,
 }
@@ -197,6 +184,7 @@ struct LostLease {
     loss: Loss,
     at: u64,
     blocked_at: u64,
+    slow: SlowResponses,
 }
 
 impl Causes {
@@ -227,15 +215,21 @@ impl Causes {
     }
 
     /// Requires a cause if the holder with this number loses its lease.
-    pub(crate) fn expect_renewal(&mut self, now: u64, holder: u64) {
+    pub(crate) fn expect_renewal(
+        &mut self,
+        now: u64,
+        (holder, client): (u64, usize),
+        owner: OwnerToken,
+    ) {
         if !self.plan.hostile {
-            self.renewing.insert(holder, now);
+            let slow = SlowResponses::new(client, owner, self.plan.ttl);
+            self.renewing.insert(holder, (now, slow));
         }
     }
 
     /// Records that a holder has lost its lease.
     pub(crate) fn lost(&mut self, at: u64, (holder, client): (u64, usize), loss: Loss) {
-        if let Some(blocked_at) = self.renewing.remove(&holder)
+        if let Some((blocked_at, slow)) = self.renewing.remove(&holder)
             && matches!(loss, Loss::Expired | Loss::Majority)
         {
             self.losses.push(LostLease {
@@ -243,6 +237,7 @@ impl Causes {
                 loss,
                 at,
                 blocked_at,
+                slow,
             });
         }
     }
@@ -381,7 +376,7 @@ impl Judge {
     }
 
     /// Checks the progress of all waiters and holders.
-    pub(crate) fn sample(&mut self, truth: &Truth, displaced: &Displaced) {
+    pub(crate) fn sample(&mut self, truth: &Truth, displaced: &Displaced, responses: &Responses) {
         for number in self.causes.open.clone() {
             self.sample_request(number, truth);
         }
@@ -392,10 +387,12 @@ impl Judge {
                 loss,
                 at,
                 blocked_at,
+                mut slow,
             } = lost;
+            slow.add(responses, at);
             let since = truth.reach[client]
                 .as_ref()
-                .map_or(u64::MAX, |reach| reach.fast_majority_since(0));
+                .map_or(u64::MAX, |reach| reach.after(&slow).majority_since(0));
             self.count(Count::CauseChecked);
             // A broken reader can expire before it learns of the break, and its placeholder conflicts with no reader.
             let may_be_broken = self.checks_deadlines && self.causes.plan.shared;
@@ -408,7 +405,7 @@ impl Judge {
             }
         }
         let mut renewing = std::mem::take(&mut self.causes.renewing);
-        renewing.retain(|number, blocked_at| {
+        renewing.retain(|number, (blocked_at, slow)| {
             let Some(holder) = self.holders.iter().find(|holder| holder.number == *number) else {
                 return false;
             };
@@ -428,10 +425,9 @@ impl Judge {
                 .iter()
                 .map(taken)
                 .fold(met, |all, nodes| all | nodes);
-            *blocked_at = reach
-                .fast_majority_since(taken)
-                .min(truth.now)
-                .max(*blocked_at);
+            slow.add(responses, truth.now);
+            let since = reach.after(slow).majority_since(taken);
+            *blocked_at = since.min(truth.now).max(*blocked_at);
             !holder.is_given_up && !self.processes[holder.client].is_dead()
         });
         self.causes.renewing = renewing;

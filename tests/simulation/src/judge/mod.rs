@@ -11,6 +11,7 @@ pub(crate) mod limits;
 pub(crate) mod marks;
 pub(crate) mod order;
 pub(crate) mod publishing;
+pub(crate) mod response_times;
 pub(crate) mod returns;
 pub(crate) mod sharing;
 pub(crate) mod slots;

@@ -1,15 +1,7 @@
 //! Records until when each client could not rely on each server. The Refusal and Progress oracles read this record.
 
-use std::time::Duration;
-
-use crate::net::micros;
-
 /// The end of a fault that never heals.
 pub(crate) const NEVER: u64 = u64::MAX / 2;
-
-/// A renewal relies only on the nodes that respond within the TTL divided by this number. See "Progress" in
-/// `docs/reference/guarantee-details.md`.
-const RESPONSE_TIME_DIVISOR: u64 = 12;
 
 /// The end of the latest fault on each route, in microseconds since the start of the run.
 pub(crate) struct Disturbances {
@@ -18,8 +10,6 @@ pub(crate) struct Disturbances {
     until: Vec<u64>,
     /// The same without the faults that never heal.
     healed: Vec<u64>,
-    /// The arrival of the latest response that was too slow for a renewal.
-    slow_until: Vec<u64>,
 }
 
 impl Disturbances {
@@ -28,7 +18,6 @@ impl Disturbances {
             servers,
             until: vec![0; clients * servers],
             healed: vec![0; clients * servers],
-            slow_until: vec![0; clients * servers],
         }
     }
 
@@ -52,18 +41,6 @@ impl Disturbances {
         for node in 0..self.servers {
             self.route(client * self.servers + node, until);
         }
-    }
-
-    /// Records that a request of a client with this `ttl` was `sent` on `route`, and that its response is `due`.
-    pub(crate) fn response(&mut self, route: usize, ttl: Duration, sent: u64, due: u64) {
-        if (due - sent) * RESPONSE_TIME_DIVISOR > micros(ttl) {
-            self.slow_until[route] = self.slow_until[route].max(due);
-        }
-    }
-
-    /// Returns the arrival of the latest response from `node` that was too slow for a renewal of `client`, or 0.
-    pub(crate) fn slow_until(&self, client: usize, node: usize) -> u64 {
-        self.slow_until[client * self.servers + node]
     }
 
     /// Returns the end of the latest fault between `client` and `node`, or 0 if there was none.

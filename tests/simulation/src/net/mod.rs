@@ -30,6 +30,7 @@ use crate::judge::breaks::BrokenOwners;
 use crate::judge::causes::Displaced;
 use crate::judge::marks::LostMarks;
 use crate::judge::publishing::RecordWrite;
+use crate::judge::response_times::{Response, Responses};
 use crate::judge::slots::SlotHistory;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
@@ -63,6 +64,7 @@ pub(crate) struct Net {
     pub(crate) old_owners: OldOwners,
     pub(crate) broken_owners: BrokenOwners,
     pub(crate) displaced: Displaced,
+    pub(crate) responses: Responses,
     pub(crate) slots: SlotHistory,
     /// Describes a command of a queued job that a full server has rejected.
     pub(crate) rejected_write: Option<String>,
@@ -125,6 +127,7 @@ impl Net {
             old_owners: OldOwners::new(plan.servers()),
             broken_owners: BrokenOwners::default(),
             displaced: Displaced::default(),
+            responses: Responses::default(),
             slots: SlotHistory::default(),
             rejected_write: None,
             lost_marks: LostMarks::default(),
@@ -333,6 +336,7 @@ impl Net {
             }
             if let Ok(reply) = result {
                 self.displaced.see(node, &arrival.command, reply);
+                self.responses.see(&arrival.command);
             }
             if let Ok(reply) = result
                 && !self.plan.forgets()
@@ -394,8 +398,13 @@ impl Net {
             wire.replies = due.max(wire.replies).max(wire.blocked_until);
             wire.replies
         };
-        let ttl = self.plan.ttls[wire.client];
-        self.disturbances.response(index, ttl, sent, due);
+        let client = wire.client;
+        self.responses.record(Response {
+            client,
+            node,
+            sent,
+            due,
+        });
         let reply = Event::Reply {
             wire: index,
             connection: arrival.connection,

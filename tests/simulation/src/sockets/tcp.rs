@@ -16,6 +16,7 @@ use std::task::{Poll, Waker};
 use tokio::io::ReadBuf;
 
 use crate::counts::Count;
+use crate::judge::response_times::Response;
 use crate::net::calendar::Event;
 use crate::net::server::Health;
 use crate::net::{Net, micros};
@@ -347,9 +348,13 @@ impl Net {
         if let Some(last) = socket.to_client.back().filter(|last| last.sent == now)
             && !sentinel::is_sentinel(socket.remote)
         {
-            let ttl = self.plan.ttls[socket.client];
-            self.disturbances
-                .response(socket.route, ttl, sent, last.due);
+            let (client, node, due) = (socket.client, self.wires[socket.route].node, last.due);
+            self.responses.record(Response {
+                client,
+                node,
+                sent,
+                due,
+            });
         }
     }
 
