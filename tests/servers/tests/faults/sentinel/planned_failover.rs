@@ -375,7 +375,7 @@ fn restart_guard_applies_by_default_if_a_running_sentinel_cannot_be_watched() {
 #[test]
 #[ignore = "long: needs a server with a compare-and-delete command"]
 fn node_with_unwatched_sentinels_votes_if_the_acl_denies_the_restart_guard() {
-    let group = Group::start(ServerKind::Valkey);
+    let group = Group::start(ServerKind::Valkey9);
     restrict(
         &group,
         &["+sentinel|get-master-addr-by-name", "+sentinel|master"],
