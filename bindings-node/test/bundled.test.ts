@@ -20,7 +20,9 @@ function write(path: string, text: string): void {
 
 /** What a program at `path`, whose bundle has version 1.0.0 of quorlock, loads: for the system `here` by default. */
 function loaded(path: string, call = `packaged('here', '1.0.0')`): string {
+  // The loader also searches from the executable, which `make test-versions` installs inside this clone.
   const load = `import { packaged, webassembly } from ${JSON.stringify(pathToFileURL(LOADER))}
+    process.execPath = ${JSON.stringify(join(place, 'node'))}
     try { console.log(${call}) } catch (error) { console.log(error.code ?? error.message) }`
   write(path, load)
   return spawnSync(process.execPath, [join(place, path)], { encoding: 'utf8' }).stdout.trim()
