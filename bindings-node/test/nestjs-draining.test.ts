@@ -141,6 +141,10 @@ const UNTIL_ABORTED: Record<string, Body> = {
   'listens to its signal': (_, signal) => once(signal, 'abort'),
   "listens to its guard's signal": (guard) => once(guard.signal, 'abort'),
   'combines its signal': (_, signal) => once(AbortSignal.any([signal]), 'abort'),
+  'polls a combined signal': async (_, signal) => {
+    const combined = AbortSignal.any([signal])
+    while (!combined.aborted) await later(50)
+  },
   'starts to listen late': async (_, signal) => {
     await later(SLOW_MS)
     await sleep(600_000, undefined, { signal })
