@@ -7,13 +7,6 @@
 
 #include "harness.h"
 
-/* Under AddressSanitizer: what the parent's threads had in hand is lost in a child, by design. */
-const char *__asan_default_options(void);
-
-const char *__asan_default_options(void) {
-    return "detect_leaks=0";
-}
-
 static quorlock_client *client;
 static quorlock_guard *guard;
 static quorlock_canceller *canceller;
