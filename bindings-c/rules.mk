@@ -99,12 +99,12 @@ C_INSTRUMENTED_LIB = "$(CURDIR)"/target/c-$(1)/$(C_HOST)/debug/examples/libquorl
 .PHONY: sanitize-c
 sanitize-c: address-c thread-c valgrind-c ## Test the C library under sanitizers and Valgrind
 
-# Valgrind checks the fork tests instead. With GCC 12, a child can inherit a locked mutex of AddressSanitizer's allocator.
+# Skips the fork tests, which `valgrind-c` runs. With GCC 12, a child can inherit a locked mutex of the sanitizer's allocator.
 .PHONY: address-c
 address-c: | $(SERVERS)
 	$(call C_INSTRUMENTED,address)
 	QUORLOCK_C_LIBRARY=$(call C_INSTRUMENTED_LIB,address) QUORLOCK_C_FLAGS='-fsanitize=address,undefined' \
-		$(C_SUITE) behaviour matrix --skip forked_children
+		$(C_SUITE) behaviour matrix --skip fork
 
 .PHONY: thread-c
 thread-c: | $(SERVERS)
@@ -123,4 +123,4 @@ valgrind-c: | $(SERVERS)
 	$(CARGO) test -q --locked -p quorlock-c --all-features --no-run
 	QUORLOCK_C_RUNNER='valgrind --quiet --error-exitcode=9 --leak-check=full --show-leak-kinds=definite --errors-for-leak-kinds=definite --suppressions=install/quorlock.supp' \
 		QUORLOCK_HAMMER_MS=10000 $(C_SUITE) behaviour::over_ eight_threads
-	QUORLOCK_C_RUNNER='valgrind --quiet --error-exitcode=9 --leak-check=no' $(C_SUITE) forked_children
+	QUORLOCK_C_RUNNER='valgrind --quiet --error-exitcode=9 --leak-check=no' $(C_SUITE) fork
