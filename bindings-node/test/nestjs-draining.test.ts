@@ -15,7 +15,7 @@ import type { INestApplication, ModuleMetadata, Type } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Interval } from '@nestjs/schedule'
 import { Queue, type Job } from 'bullmq'
-import { Client, type Guard } from 'quorlock'
+import { Client, LeaseLostError, type Guard } from 'quorlock'
 import { currentGuard, Locked, QuorlockModule, Scheduled } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { long, startServers, type Server } from 'quorlock-test-servers'
@@ -163,6 +163,18 @@ cases.set('a job whose nested function waits for its signal is stopped and reque
   const body: Body = (guard) =>
     guard.client.mutex('inner').using((_, signal) => once(signal, 'abort'))
   assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
+})
+
+cases.set('a function that first combines its signal after the limit is stopped', async () => {
+  let combined: AbortSignal | undefined
+  const body: Body = (guard) =>
+    guard.client.mutex('inner').using(async (_, signal) => {
+      await later(SLOW_MS)
+      combined = AbortSignal.any([signal])
+      await sleep(20_000, undefined, { signal: combined })
+    })
+  assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
+  assert.ok(combined?.reason instanceof LeaseLostError)
 })
 
 longCases.set('a job that never checks its lock has no limit', async () => {
