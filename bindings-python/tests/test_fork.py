@@ -143,7 +143,9 @@ def test_callbacks_go_on_in_a_child(memory: list[str]) -> None:
     assert heard.wait(10)
 
     def body() -> None:
-        heard.clear()
+        nonlocal heard
+        # The parent's callback thread may have held the old event's mutex during the fork.
+        heard = threading.Event()
         lost = threading.Event()
         guard = client.mutex("b").acquire(ttl=0.1, hold_max=0.1, on_lost=lambda _: lost.set())
         assert heard.wait(10)
