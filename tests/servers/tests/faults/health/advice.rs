@@ -26,6 +26,16 @@ fn start_group(replicas: usize) -> (Group, Servers) {
     for server in others.iter().chain([&replica]) {
         eventually(LONG, "a replica", || info(server, "master_link_status:up"));
     }
+    // On Redis 7.0, a replica can report that its link is up before it receives writes. The additional replicas would
+    // then confirm a lock that the promoted replica lacks. `PUBLISH` is replicated, but stores no key.
+    let mut connection = primary.connect().expect("connects");
+    eventually(LONG, "every replica confirms a write", || {
+        connection
+            .command(&["PUBLISH", "test", "write"])
+            .expect("replies");
+        let confirmed = connection.command(&["WAIT", &replicas.to_string(), "100"]);
+        confirmed.expect("replies").int() == i64::try_from(replicas).ok()
+    });
     let sentinels = Servers::start(
         1,
         ServerOptions::new(ServerKind::Valkey).sentinel("main", &primary, 1),
