@@ -100,16 +100,16 @@ impl Recorder for ProcessRecorder {
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         let series = Registry::current().find(key);
-        series.map_or_else(Counter::noop, Counter::from_arc)
+        series.map_or_else(Counter::noop, |series| Counter::from_arc(series))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
         let series = Registry::current().find(key);
-        series.map_or_else(Gauge::noop, Gauge::from_arc)
+        series.map_or_else(Gauge::noop, |series| Gauge::from_arc(series))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
         let series = Registry::current().find(key);
-        series.map_or_else(Histogram::noop, Histogram::from_arc)
+        series.map_or_else(Histogram::noop, |series| Histogram::from_arc(series))
     }
 }
