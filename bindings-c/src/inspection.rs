@@ -6,7 +6,7 @@
 use std::ffi::c_char;
 use std::sync::Arc;
 
-use engine::report_schema::JobInspection;
+use engine::Inspection;
 
 use crate::boundary::boundary;
 use crate::call_error::CallError;
@@ -40,15 +40,14 @@ struct StoredInspection {
 
 /// Stores an inspection and returns a new handle for it.
 pub(crate) fn inspection_handle(
-    report: JobInspection,
+    inspection: Inspection,
 ) -> Result<*mut InspectionHandle, Box<CallError>> {
-    let inspection = &report.lock;
     let sharers = inspection
         .nodes
         .iter()
         .map(|node| OwnedReport::list(&node.sharers));
     INSPECTIONS.insert(StoredInspection {
-        info: OwnedReport::new(&report),
+        info: OwnedReport::new(&inspection),
         nodes: OwnedReport::list(&inspection.nodes),
         slots: OwnedReport::list(&inspection.slots),
         sharers: sharers.collect(),
@@ -83,7 +82,7 @@ pub unsafe extern "C" fn quorlock_client_inspect(
         // SAFETY: the caller passes NULL or a NUL-terminated string.
         let name = unsafe { read_str("name", name) };
         let (client, name) = (client_of(client)?.client.clone(), name?);
-        let inspection = wait(|| client.start_inspect_with_job(name, None))?;
+        let inspection = wait(|| client.start_inspect(name))?;
         out.set(inspection_handle(inspection)?);
         Ok(())
     })

@@ -96,9 +96,7 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect(
     boundary(out, |out| {
         // SAFETY: the caller passes NULL or a NUL-terminated string.
         let semaphore = unsafe { semaphore(&client_of(client)?.client, name, limit) }?;
-        out.set(inspection_handle(
-            wait(|| semaphore.start_inspect())?.into(),
-        )?);
+        out.set(inspection_handle(wait(|| semaphore.start_inspect())?)?);
         Ok(())
     })
 }
@@ -114,5 +112,5 @@ pub(crate) unsafe fn semaphore(
 ) -> Result<Semaphore, Box<CallError>> {
     // SAFETY: this function's contract covers the pointer.
     let name = unsafe { read_str("name", name) }?;
-    Ok(client.semaphore(name, count("permits", limit)?))
+    Ok(client.semaphore(name, count("limit", limit)?))
 }

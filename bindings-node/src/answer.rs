@@ -3,7 +3,7 @@
 //! They are queued as Rust values on the engine's thread. `answer_conversion.rs` converts them on the JavaScript
 //! thread, because only that thread may create JavaScript values.
 
-use quorlock::report_schema::JobInspection;
+use quorlock::Inspection;
 use quorlock::{
     BreakReport, Error, Event, Firing, Guard, Health, Listing, Loss, Progress, Released,
     ScheduleRun, Ticket,
@@ -20,7 +20,7 @@ pub(crate) enum Answer {
     Guard(Guard),
     Released(Released),
     Ticket(Ticket),
-    Inspection(JobInspection),
+    Inspection(Inspection),
     Health(Health),
     Listing(Listing),
     Broken(BreakReport),

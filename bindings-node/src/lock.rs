@@ -23,7 +23,7 @@ impl NativeLock {
             Either::B(names) => return Ok(client.multi(names).into_any()),
         };
         if let Some(permits) = self.permits {
-            let permits = count("permits", permits)?;
+            let permits = count("limit", permits)?;
             return Ok(client.semaphore(name, permits).into_any());
         }
         Ok(match self.mode {

@@ -10,10 +10,10 @@ use pyo3::IntoPyObjectExt;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use quorlock::report_schema::{Fields, JobInspection, LogLevel, Report, Value};
+use quorlock::report_schema::{Fields, LogLevel, Report, Value};
 use quorlock::{
-    BreakReport, Event, Firing, Guard, Health, Listing, Progress, Released, ScheduleRun, Step,
-    Ticket, Turn,
+    BreakReport, Event, Firing, Guard, Health, Inspection, Listing, Progress, Released,
+    ScheduleRun, Step, Ticket, Turn,
 };
 
 use crate::errors::{exception, fault, outcome};
@@ -27,7 +27,7 @@ pub(crate) enum CallResult {
     Released(Released),
     Done,
     Ticket(Ticket),
-    Inspection(JobInspection),
+    Inspection(Inspection),
     Health(Health),
     Listing(Listing),
     Broken(BreakReport),
@@ -56,7 +56,7 @@ call_results! {
     Option<Guard> => MaybeGuard,
     Released => Released,
     Ticket => Ticket,
-    JobInspection => Inspection,
+    Inspection => Inspection,
     Health => Health,
     Listing => Listing,
     BreakReport => Broken,

@@ -4,7 +4,7 @@
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
 
-use engine::report_schema::JobInspection;
+use engine::Inspection;
 use engine::{AcquireOptions, ErrorKind, span_from_ms};
 
 use super::completion::Output;
@@ -116,10 +116,7 @@ pub unsafe extern "C" fn quorlock_client_inspect_async(
         let entry = client_of(client)?;
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let name = unsafe { read_str("name", name) }?;
-        call.start(
-            || entry.client.start_inspect_with_job(name, None),
-            inspected,
-        )
+        call.start(|| entry.client.start_inspect(name), inspected)
     })
 }
 
@@ -369,8 +366,7 @@ pub extern "C" fn quorlock_election_resign_async(
     })
 }
 
-fn inspected(inspection: impl Into<JobInspection>) -> CallResult {
-    let inspection = inspection.into();
+fn inspected(inspection: Inspection) -> CallResult {
     Ok(Output::with(move |completion| {
         completion.inspection = inspection_handle(inspection)?;
         Ok(())

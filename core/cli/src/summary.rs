@@ -194,13 +194,13 @@ fn semaphore(all: &FullInspection) -> Option<String> {
 
 /// Describes a job that is being sent, queued or running, and its holder.
 fn open_job(all: &FullInspection) -> Option<String> {
-    let (state, limit, holder) = match all.job.job_state? {
+    let (state, limit, holder) = match all.lock.job_state? {
         JobState::Sending => ("being sent", "lease", "publisher"),
         JobState::Queued => ("queued", "ticket", "a ticket from"),
         JobState::Running => ("running", "lease", "worker"),
         _ => return None,
     };
-    let until = match all.job.job_remaining {
+    let until = match all.lock.job_remaining {
         Some(left) => format!("{} ({} left)", time_after(left), format_short(left)),
         None => UNKNOWN_TIME.to_owned(),
     };
@@ -211,7 +211,7 @@ fn open_job(all: &FullInspection) -> Option<String> {
 }
 
 fn paused_job(all: &FullInspection) -> Option<String> {
-    let left = format_short(all.job.job_pause?);
+    let left = format_short(all.lock.job_pause?);
     Some(format!(
         "paused for another {left}, because the job's worker died during its last two runs (`quorlock break` ends \
          the pause)"
@@ -222,7 +222,7 @@ fn done_job(all: &FullInspection) -> Option<String> {
     let left = all.done_for?;
     Some(format!(
         "done: the run-once job completed at {}, and is skipped for another {}, until {}",
-        match all.job.job_state {
+        match all.lock.job_state {
             Some(JobState::Done) => since(all),
             _ => UNKNOWN_TIME.to_owned(),
         },
@@ -233,7 +233,7 @@ fn done_job(all: &FullInspection) -> Option<String> {
 
 /// Returns when the job entered its state, by this machine's clock.
 fn since(all: &FullInspection) -> String {
-    let known = all.job.job_age.and_then(|age| {
+    let known = all.lock.job_age.and_then(|age| {
         // The value of a completion mark can be any number, and the format has no times before 1970.
         let unix_time = SystemTime::UNIX_EPOCH.elapsed().ok()?.checked_sub(age)?;
         let time = humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + unix_time);

@@ -7,7 +7,7 @@ use crate::config::{AcquireOptions, PublishOptions};
 use crate::error::{Error, Result};
 use crate::quorum::{Loss, Released};
 use crate::runtime::{Pending, start_and_wait};
-use crate::sql::{Dialect, Fence, FenceOptions};
+use crate::sql::{Fence, FenceOptions};
 use crate::types::{FencingToken, Mode, Ticket};
 
 /// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
@@ -100,19 +100,6 @@ impl Guard {
     /// Same as [`crate::Guard::start_fence`].
     pub fn start_fence(&self, options: FenceOptions) -> Result<Fence> {
         self.inner.start_fence(options)
-    }
-
-    /// Returns the SQL statements that check the fencing token, and record the job `done`. Does no I/O.
-    ///
-    /// # Errors
-    /// Same as [`crate::Guard::fence_statements`].
-    pub fn fence_statements(&self, dialect: Dialect, done: Option<&str>) -> Result<Vec<String>> {
-        self.inner.fence_statements(dialect, done)
-    }
-
-    /// Returns the reason why a fence statement failed. See [`crate::Guard::fence_error`].
-    pub fn fence_error(&self, statement: &str, message: &str) -> Option<Error> {
-        self.inner.fence_error(statement, message)
     }
 
     /// Releases the lock, and marks its job as done if it has one.

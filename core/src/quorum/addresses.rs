@@ -1,7 +1,7 @@
 //! Detects clients that use different addresses for the same server.
 //!
 //! A lock's queue node is chosen by a hash of the addresses, so such clients wait in different queues and can starve
-//! each other. The hash cannot change, because older clients must find the same queues. Waiting clients therefore
+//! each other. The hash cannot change, because two versions must find the same queues. Waiting clients therefore
 //! record their addresses on the servers, and the health check compares them.
 
 use std::sync::{Mutex, PoisonError};

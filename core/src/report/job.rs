@@ -15,37 +15,19 @@ use crate::config::RETENTION_MAX;
 use crate::error::words;
 use crate::protocol::{Command, LockView, Reply};
 use crate::quorum::{LockReading, NodeSet, PauseCheck, ask_all};
-use crate::report::schema::{Kind, Value, field_types, report};
+use crate::report::schema::{Kind, Value, field_types};
 use crate::types::{Keys, OwnerToken, Ticket, TicketId};
 
-report! {
-    /// The job that uses a lock's name, as the nodes store it.
-    ///
-    /// Part of the result of [`Client::inspect_all`](crate::Client::inspect_all).
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub struct JobView {
-        /// The state of the job that uses the mutex. `None` if the nodes show no job. A job that an older version of
-        /// Quorlock is running looks like an ordinary lock.
-        ///
-        /// - `sending`: a publisher holds the lock, and has not confirmed that the broker has the job.
-        /// - `queued`: a ticket has the lock, and no worker has adopted it.
-        /// - `running`: a worker or the caller of a run-once job holds the lock.
-        /// - `done`: the run-once job has completed, and is skipped.
-        /// - `unknown`: too few nodes responded to show whether there is a job.
-        pub job_state: Option<JobState>,
-        /// The time since the job entered its state. `None` if the nodes do not store that time, for example because
-        /// an older version of Quorlock completed the job.
-        pub job_age: Option<Duration>,
-        /// The time until the job's lease, ticket or completion record expires. A running job renews its lease. `None`
-        /// if that time is unknown.
-        pub job_remaining: Option<Duration>,
-        /// The rest of the pause of a run-once job whose worker has died twice in a row. `None` if the job is not paused.
-        pub job_pause: Option<Duration>,
-    }
+/// The job fields of an [`Inspection`](crate::Inspection), which documents them.
+#[derive(Default)]
+pub(super) struct JobView {
+    pub(super) job_state: Option<JobState>,
+    pub(super) job_age: Option<Duration>,
+    pub(super) job_remaining: Option<Duration>,
+    pub(super) job_pause: Option<Duration>,
 }
 
-/// The state of a job. See [`JobView`].
+/// The state of a job. See [`Inspection::job_state`](crate::Inspection::job_state).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobState {
@@ -101,7 +83,7 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
             false => job,
         };
     }
-    // Older versions, and clients that copy a mark to another node, write `spent` instead of the retention.
+    // A mark that was copied to another node, or stored by an older version, has `spent` instead of the retention.
     let age = marks.age(|retention| retention.parse().ok().map(Duration::from_millis));
     let left = marks.found.iter().filter_map(|(_, left)| *left).max();
     JobView {
@@ -158,7 +140,7 @@ async fn read_holders_job(nodes: &NodeSet, keys: &Keys, holder: MutexHolder) -> 
 }
 
 impl JobView {
-    pub(super) const UNKNOWN: JobView = JobView {
+    const UNKNOWN: JobView = JobView {
         job_state: Some(JobState::Unknown),
         job_age: None,
         job_remaining: None,

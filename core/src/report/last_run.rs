@@ -127,7 +127,7 @@ async fn may_be_running(
 
 /// Returns false if the nodes show that the runner of `run` no longer holds the schedule's lock.
 pub(crate) async fn may_hold_lock(nodes: &Arc<NodeSet>, keys: &Keys, run: &RunEntry) -> bool {
-    let lock = inspect(nodes, keys).await;
+    let lock = inspect(nodes, keys, false).await;
     lock.state() == LockState::Unknown || lock.holder.as_ref() == Some(&run.runner)
 }
 

@@ -26,11 +26,9 @@ pub use events::{Alert, Event, EventKind, LogLevel};
 pub(crate) use events::{EventEmitter, Observer, ScheduleWarning, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
-pub use inspection::{
-    FullInspection, HeldSlot, Inspection, JobInspection, LockState, NodeView, SharerView,
-};
-pub(crate) use inspection::{inspect, inspect_with_job, is_locked};
-pub use job::{JobState, JobView};
+pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
+pub(crate) use inspection::{inspect, is_locked};
+pub use job::JobState;
 pub(crate) use last_run::{
     history_error, inspect_all, last_run, may_hold_lock, unfinished_firings,
 };

@@ -1,6 +1,6 @@
 //! Finds the names of locks, or of completed run-once jobs, by scanning the keys of every server.
 //!
-//! There is no index of locks, because it would add a command to every acquire and miss the locks of older clients.
+//! There is no index of locks, because it would add a command to every acquire and miss the locks of other libraries.
 //! Each page of keys is discarded after it was checked, so memory use depends only on the number of names.
 
 use std::collections::{BTreeMap, BTreeSet};

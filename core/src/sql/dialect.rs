@@ -9,7 +9,7 @@ pub(super) const FENCES: &str = "quorlock_fences";
 /// The table with one row for each job that is done.
 pub(super) const DONE: &str = "quorlock_done";
 
-/// The SQL dialect of the database that checks a fencing token. See [`Guard::fence_statements`](crate::Guard::fence_statements).
+/// The SQL dialect of the database that checks a fencing token. See [`Guard::start_fence`](crate::Guard::start_fence).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Dialect {

@@ -10,7 +10,6 @@ mod options;
 mod statements;
 
 pub use dialect::Dialect;
-pub(crate) use failure::explain_failure;
 pub use fence::Fence;
 pub use options::{FenceOptions, SnapshotCheck};
 pub(crate) use statements::Statements;

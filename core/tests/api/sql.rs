@@ -2,7 +2,7 @@
 //! run these statements on real databases.
 
 use quorlock::blocking::{Client, Guard};
-use quorlock::{AcquireOptions, Dialect, ErrorKind};
+use quorlock::{AcquireOptions, Dialect, ErrorKind, FenceOptions};
 use serde_json::json;
 
 use crate::vectors::{rows, text};
@@ -15,6 +15,31 @@ fn client(node: &str, prefix: &str) -> Client {
 
 fn guard(node: &str) -> Guard {
     client(node, "").mutex("a").acquire(()).expect("free")
+}
+
+/// Returns the statements of a fence in which no statement fails.
+fn statements(guard: &Guard, options: FenceOptions) -> Vec<String> {
+    let mut fence = guard.start_fence(options).expect("held");
+    std::iter::from_fn(|| fence.next_statement().expect("no failure")).collect()
+}
+
+/// Returns the error of a fence for a job, whose first statement that contains `part` fails with `message`.
+fn error_after(guard: &Guard, dialect: Dialect, part: &str, message: &str) -> ErrorKind {
+    let options = FenceOptions::new(dialect).done("job");
+    let mut fence = guard.start_fence(options).expect("held");
+    while !fence
+        .next_statement()
+        .expect("no failure")
+        .expect(part)
+        .contains(part)
+    {}
+    fence.report_failure(message);
+    loop {
+        match fence.next_statement() {
+            Ok(statement) => assert!(statement.is_some(), "the fence succeeds after: {message}"),
+            Err(error) => return error.kind(),
+        }
+    }
 }
 
 /// Returns the names of the rows that an upsert writes, in order.
@@ -42,25 +67,24 @@ fn tables_and_row_names_match_the_vectors() {
             "semaphore" => client.semaphore(&names[0], 2).acquire(both_permits),
             _ => client.rwlock(&names[0]).write().acquire(()),
         };
-        let statements = guard.expect("free").fence_statements(Dialect::Sqlite, None);
-        let statements = statements.expect("held");
+        let statements = statements(&guard.expect("free"), FenceOptions::new(Dialect::Sqlite));
         assert_eq!(json!(row_names(&statements[0])), row["rows"], "{row:?}");
     }
     let guard = guard("done");
     for row in rows("sql.json", "done") {
-        let statements = guard.fence_statements(Dialect::Sqlite, Some(text(&row, "id")));
+        let options = FenceOptions::new(Dialect::Sqlite).done(text(&row, "id"));
         assert_eq!(
-            row_names(&statements.expect("held")[1]),
+            row_names(&statements(&guard, options)[1]),
             [text(&row, "row")]
         );
     }
 }
 
 #[test]
-fn fence_error_ignores_unrelated_database_errors_even_if_they_quote_the_statement() {
+fn fence_ignores_unrelated_database_errors_even_if_they_quote_the_statement() {
     let guard = guard("quoted");
     for dialect in [Dialect::Postgresql, Dialect::Mysql, Dialect::Sqlite] {
-        for statement in guard.fence_statements(dialect, Some("job")).expect("held") {
+        for statement in statements(&guard, FenceOptions::new(dialect).done("job")) {
             for failure in [
                 "deadlock detected",
                 "integer out of range",
@@ -69,10 +93,8 @@ fn fence_error_ignores_unrelated_database_errors_even_if_they_quote_the_statemen
                 "database \"app\" does not exist",
             ] {
                 let message = format!("{failure} [SQL: {statement}]");
-                assert!(
-                    guard.fence_error(&statement, &message).is_none(),
-                    "{message}"
-                );
+                let kind = error_after(&guard, dialect, &statement, &message);
+                assert_eq!(kind, ErrorKind::Cancelled, "{message}");
             }
         }
     }
@@ -81,12 +103,10 @@ fn fence_error_ignores_unrelated_database_errors_even_if_they_quote_the_statemen
 #[test]
 fn stale_token_is_not_reported_as_done_if_its_error_arrives_late() {
     let guard = guard("rejected");
-    let statements = guard.fence_statements(Dialect::Postgresql, Some("job"));
-    let last = statements.expect("held").pop().expect("a statement");
     let kinds = ["fences", "done"].map(|table| {
         let message =
             format!("invalid input syntax for type bigint: \"quorlock_{table}_rejected_35\"");
-        guard.fence_error(&last, &message).expect("known").kind()
+        error_after(&guard, Dialect::Postgresql, "quorlock_done", &message)
     });
     assert_eq!(kinds, [ErrorKind::LeaseLost, ErrorKind::AlreadyDone]);
 }
@@ -97,23 +117,21 @@ fn mariadb_is_an_alias_of_mysql() {
 }
 
 #[test]
-fn fence_error_matches_mysql_1690_as_an_error_code_but_not_as_a_pid_or_port() {
+fn fence_matches_mysql_1690_as_an_error_code_but_not_as_a_pid_or_port() {
     let guard = guard("codes");
-    let statements = guard.fence_statements(Dialect::Mysql, Some("job"));
-    let last = statements.expect("held").pop().expect("a statement");
-    let kind = |message: &str| guard.fence_error(&last, message).map(|error| error.kind());
+    let kind = |message: &str| error_after(&guard, Dialect::Mysql, "quorlock_done", message);
     for message in [
         "(1690, 'valor fuera de rango')",
         "ERROR 1690 (22003): valor fuera de rango",
         "Raw query failed. Code: `1690`.",
         "valor fuera de rango\n1690",
     ] {
-        assert_eq!(kind(message), Some(ErrorKind::AlreadyDone), "{message}");
+        assert_eq!(kind(message), ErrorKind::AlreadyDone, "{message}");
     }
     for message in [
         "Process 1690 waits for a lock",
         "lost connection to db:1690",
     ] {
-        assert_eq!(kind(message), None, "{message}");
+        assert_eq!(kind(message), ErrorKind::Cancelled, "{message}");
     }
 }

@@ -1,6 +1,6 @@
 //! Generates the Python, TypeScript and C declarations of the reports from the engine's `report!` declarations.
 //!
-//! Each language has a table with the facts that earlier releases fixed, such as type names and field order. Fields
+//! Each language has a table with the facts that a report does not define, such as type names and field order. Fields
 //! that a table does not mention are appended, so a new field needs no change here. A new report type needs a row.
 
 mod c;

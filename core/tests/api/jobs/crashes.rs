@@ -62,12 +62,7 @@ async fn after_crashes(count: u32, options: AcquireOptions) -> (Servers, Client,
 }
 
 async fn pause(client: &Client) -> Option<Duration> {
-    client
-        .inspect_all("payment")
-        .await
-        .expect("open")
-        .job
-        .job_pause
+    client.inspect("payment").await.expect("open").job_pause
 }
 
 async fn delay(client: &Client, ticket: &Ticket) -> Duration {

@@ -56,12 +56,7 @@ impl Fixture {
 
     /// Returns the job's state, with its age and its remaining time in rounded seconds.
     async fn job(&self, name: &str) -> Option<(JobState, Option<u64>, Option<u64>)> {
-        let job = self
-            .client
-            .inspect_all(name)
-            .await
-            .expect("client is open")
-            .job;
+        let job = self.client.inspect(name).await.expect("client is open");
         let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64().round() as u64);
         Some((
             job.job_state?,
