@@ -4,39 +4,31 @@ from __future__ import annotations
 
 import csv
 import io
+import json
 import re
 from collections.abc import Collection, Iterator
 
-BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "utf-8-sig", b"\xff\xfe": "utf-16", b"\xfe\xff": "utf-16"}
 SEPARATORS = ",;\t|"
-# File signatures of spreadsheet workbooks: ZIP and the older OLE container.
-WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 FIRST_ROWS = 20
 """The number of rows to search for the header, which can be below a title."""
 
 
 class NotReadableError(ValueError):
-    """The file is not valid text or not a valid table. Includes the line number if it is known."""
+    """The file is not valid text or not a valid table."""
 
-    def __init__(self, line: int | None, message: str):
+    def __init__(self, line: int, message: str):
         super().__init__(message)
         self.line = line
 
 
 def decoded(data: bytes) -> str:
-    """Decodes a file as UTF-8 or UTF-16, depending on its first bytes."""
-    if data.startswith(WORKBOOKS):
-        raise NotReadableError(None, "Excel and OpenDocument files are not supported: save the sheet as CSV")
-    marked = (encoding for mark, encoding in BYTE_ORDER_MARKS.items() if data.startswith(mark))
-    # Without a byte-order mark, a zero byte in the first character indicates UTF-16.
-    guessed = {b"\0": "utf-16-be"}.get(data[:1]) or {b"\0": "utf-16-le"}.get(data[1:2])
-    encoding = next(marked, guessed or "utf-8")
+    """Decodes a file in UTF-8 or UTF-16, with or without a byte-order mark."""
     try:
-        return data.decode(encoding)
+        return data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
-        line = data[: error.start].count(b"\n") + 1
-        name = "UTF-16" if encoding.startswith("utf-16") else "UTF-8"
-        raise NotReadableError(line, f"invalid {name}") from error
+        line = error.object[: error.start].count(b"\n") + 1
+        advice = "Save the file as UTF-8 text, or a workbook's sheet as CSV"
+        raise NotReadableError(line, f"invalid {error.encoding.upper()}. {advice}") from error
 
 
 def table(text: str, names: Collection[str]) -> Iterator[tuple[int, dict[str, str]]]:
@@ -72,7 +64,9 @@ def whole_number(cell: str) -> int | str:
 
     `1,234` and `1.234` are not parsed, because their value depends on the locale.
     """
-    if re.fullmatch(r"\d{1,3}([ '\u2019\u00a0\u202f]\d{3})+|\d{1,3}(,\d{3}){2,}|\d{1,3}(\.\d{3}){2,}", cell):
+    if re.fullmatch(
+        r"\d{1,3}([ '\u2019\u00a0\u202f]\d{3})+|\d{1,3}(,\d{3}){2,}|\d{1,3}(\.\d{3}){2,}", cell
+    ):
         cell = re.sub(r"\D", "", cell)
     whole = re.fullmatch(r"(\d{1,12})([.,]0{1,2})?", cell)
     return int(whole[1]) if whole else cell
