@@ -435,13 +435,11 @@ def test_name_is_a_template_if_it_names_a_parameter(name: str, expected: list[st
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("name", ["{region}:{day}", "report:{region}"])
-def test_template_that_cannot_be_filled_is_literal(name: str, caplog: pytest.LogCaptureFixture) -> None:
-    with Client(["memory://"]) as client:
+def test_template_that_cannot_be_filled_is_rejected(client: Client) -> None:
+    def report(region: str | None = None) -> None:
+        pytest.fail("the function ran under a name with a placeholder")
 
-        @client.scheduled(name)
-        def report(region: str | None = None) -> str:
-            return Guard.current().resource
-
-        assert report() == name
-    assert "is used literally" in caplog.text
+    with pytest.raises(InvalidArgumentError, match=r"^name: uses 'day', which is not a parameter"):
+        client.scheduled("{region}:{day}")(report)
+    with pytest.raises(InvalidArgumentError, match=r"^region: is None"):
+        client.scheduled("report:{region}")(report)()
