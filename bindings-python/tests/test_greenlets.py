@@ -49,18 +49,18 @@ mutex = client.mutex("a")
 
 # The holder itself is a greenlet: it can release only if whoever waits lets it run.
 spawn(after_some_beats, mutex.acquire().release)
-mutex.acquire(timeout=20).release()
+mutex.acquire(wait=20).release()
 
 # Given up from outside, a call leaves nothing behind.
 guard = mutex.acquire()
 try:
     with Timeout(0.1):
-        mutex.acquire(timeout=20)
+        mutex.acquire(wait=20)
     raise AssertionError("it waited on")
 except Timeout:
     pass
 assert guard.release().result == "released"
-mutex.acquire(timeout=0).release()
+mutex.acquire(wait=0).release()
 
 # A hanging send of a bulk call does not stop the other rows.
 import quorlock._bulk._blocking

@@ -22,6 +22,16 @@ if TYPE_CHECKING:
 
 VECTORS = Path(__file__).parents[3] / "tests" / "vectors"
 TABLES = json.loads((VECTORS / "formats.json").read_text())
+# A `NodeView` and a `NodeHealth` that version 1.6.0 has pickled, with 7.5 seconds in `guarded`.
+PICKLED_NODES = (
+    "gASVqgEAAAAAAACMEHF1b3Jsb2NrLnJlcG9ydHOUjAhOb2RlVmlld5STlCmBlH2UKIwEbm9kZZSMEG1lbW9yeTovL3BpY2ts"
+    "ZXOUjAVvd25lcpSMFnZtLzIwNzEzL3B5dGhvbi93b3JrZXKUjAlyZW1haW5pbmeUR0Aj/3ztkWhzjA9mZW5jaW5nX2NvdW50"
+    "ZXKUigdCXbzwUWQGjAd3YWl0ZXJzlEsAjAdzaGFyZXJzlCmMD3NoYXJlcnNfd2FpdGluZ5RLAIwHZ3VhcmRlZJRHQB4AAAAA"
+    "AACMBWZhdWx0lE51YmgAjApOb2RlSGVhbHRolJOUKYGUfZQoaAWMEG1lbW9yeTovL3BpY2tsZXOUaA9OjApyb3VuZF90cmlw"
+    "lEc/eZ7IvrFnUowGc2VydmVylIwGbWVtb3J5lIwHdmVyc2lvbpSMBTEuNi4wlIwEbW9kZZSMCnN0YW5kYWxvbmWUjARyb2xl"
+    "lIwGbWFzdGVylIwLYXBwZW5kX29ubHmUTowIZXZpY3Rpb26UjApub2V2aWN0aW9ulIwIcmVwbGljYXOUTmgOR0AeAAAAAAAA"
+    "dWKGlC4="
+)
 
 
 def by_arq(memory: list[str]) -> Any:
@@ -126,3 +136,11 @@ def test_pickles_are_read_and_written_as_they_were() -> None:
     assert isinstance(read.outcomes[1], NodeOutcome)
     assert (read.resource, read.attempts, read.ticket_state) == ("mutex", 1, None)
     assert named_in(pickle.dumps(read, 2)) == named_in(error)
+
+
+def test_pickled_reports_keep_the_time_without_a_vote() -> None:
+    view, health = stored = pickle.loads(base64.b64decode(PICKLED_NODES))
+    assert (view.not_voting, health.not_voting) == (7.5, 7.5)
+    assert (view.node, health.role) == ("memory://pickles", "master")
+    assert not hasattr(view, "guarded")
+    assert pickle.loads(pickle.dumps(stored)) == stored
