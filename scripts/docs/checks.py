@@ -31,11 +31,11 @@ FENCE = re.compile(r"^ *(`{3,}).*?^ *\1", re.MULTILINE | re.DOTALL)
 API = {
     "python/blocking": (
         ["quorlock.Guard.check", "quorlock.Guard.fencing_token"],
-        r"\.(hear|_[a-z]\w*)$",
+        r"\._[a-z]\w*$",
     ),
-    "python/asyncio": (["quorlock.AsyncGuard.fencing_token"], r"\.(hear|_[a-z]\w*)$"),
-    "python/integrations": (["quorlock.integrations.celery.locked_task"], r"\.(hear|_[a-z]\w*)$"),
-    "python/compat": (["quorlock.compat.redis.Lock.acquire"], r"\.(hear|_[a-z]\w*)$"),
+    "python/asyncio": (["quorlock.AsyncGuard.fencing_token"], r"\._[a-z]\w*$"),
+    "python/integrations": (["quorlock.integrations.celery.locked_task"], r"\._[a-z]\w*$"),
+    "python/compat": (["quorlock.compat.redis.Lock.acquire"], r"\._[a-z]\w*$"),
     "typescript/quorlock": (["client", "fencingtoken"], r"^(acquirecall|optionset|value)$"),
     "command": (["quorlock-run", "quorlock-health"], r"^quorlock-help$"),
 }

@@ -23,7 +23,7 @@ RUN_ONCE_PREFIX = re.compile(
     r"""|quorlock (?:run|publish) "?([\w-]+):.* --once """
 )
 # These pages describe old releases, or applications that start dedicated servers.
-NOT_RUN_BY_READERS = ("tests/", "examples/payments/", "docs/earlier-builds.md")
+NOT_RUN_BY_READERS = ("tests/", "examples/payments/")
 
 
 def test_each_page_has_separate_run_once_names():

@@ -34,12 +34,6 @@ def files_of(page: str, language: str) -> dict[str, str]:
     return {block.code.split()[1]: block.code for block in blocks(f"docs/tasks/{page}", language)}
 
 
-def unpaged_scheduler(language: str) -> str:
-    """Returns the code of the payment scheduler of 1.2.0."""
-    (block,) = blocks("tests/services/unpaged-schedulers.md", language)
-    return block.code
-
-
 class PageApplication:
     """The files of one page in one language, and their processes."""
 

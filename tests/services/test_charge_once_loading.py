@@ -1,4 +1,4 @@
-"""Loads the payment schema with the commands of its README.md, charge-once.md and earlier-builds.md."""
+"""Loads the payment schema with the commands of its README.md, charge-once.md and upgrading.md."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def printed(page: str) -> list[str]:
 
 (LOAD,) = printed("examples/charge-once/README.md")
 EXPORT, IMPORT = printed("docs/tasks/charge-once.md")
-(REMOVE_ROLE_TIMEOUT,) = printed("docs/earlier-builds.md")
+(REMOVE_ROLE_TIMEOUT,) = printed("docs/upgrading.md")
 
 
 def shell(db: Database, command: str, directory: Path = EXAMPLE / "celery", status: int = 0) -> str:
