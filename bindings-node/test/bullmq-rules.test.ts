@@ -329,6 +329,7 @@ test('wrong arguments are refused where they are written', async (t) => {
   await assert.rejects(add(queue, mutex, 'pay', 'text'), refused('data'))
   const guard = await mutex.acquire()
   const hand = addWithGuard as (...terms: unknown[]) => Promise<unknown>
+  await assert.rejects(add(queue, guard, 'pay', {}), refused('mutex'))
   await assert.rejects(hand(queue, mutex, 'pay', {}), refused('guard'))
   await assert.rejects(hand(queue, guard, 'pay', ['text']), refused('data'))
   assert.equal(guard.isHeld, false, 'it ends in any case')

@@ -191,6 +191,21 @@ test('addLockedBulk publishes with the client of another copy', async () => {
   await client.mutex('b').using({ waitMs: 30_000 }, () => undefined)
 })
 
+test('a processor runs the ticket of a job with the client of another copy', async () => {
+  await using client = new page.Client(memory(), LONG_TTL)
+  const queue = {
+    add: (id: string, data: object) => ({ id, data, opts: {} }),
+    getJob: () => undefined,
+  }
+  const job = await route.addLocked(queue as never, client.mutex('a'), 'pay', {})
+  const processor = route.lockedProcessor(client, async (_, guard, signal) => {
+    assert.ok(guard.isAdopted)
+    await client.simulateLoss('a')
+    throw new Error(`aborted: ${signal.aborted}`)
+  })
+  await assert.rejects(processor(job ?? assert.fail()), /aborted: true/)
+})
+
 test('a processor sees the errors and the fences of another copy', async (t) => {
   const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
   await using client = new page.Client(memory(), LONG_TTL)

@@ -31,11 +31,6 @@ function loadBoth(urls = nodes.map((node) => node.url), options = {}) {
 }
 
 const releases = loadBoth()
-// An application can also contain two copies of the package.
-releases['current with a previous client'] = {
-  ...releases.current,
-  client: releases.previous.client,
-}
 
 after(async () => {
   await Promise.all([releases.previous.client.close(), releases.current.client.close()])
