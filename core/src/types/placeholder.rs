@@ -2,7 +2,7 @@
 //!
 //! No client holds a lock under a placeholder, so it only keeps the lock occupied until the old expiry. Its ID is
 //! derived from the replaced token, which lets the holder recognize it. Its label says who broke the lock and why.
-//! Older clients treat it as an ordinary token of another holder.
+//! A script that does not check for it sees an ordinary token of another holder.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 

@@ -8,23 +8,13 @@ use quorlock_test_support::{Server, holds_within};
 use super::{Checked, ensure};
 
 const EXPIRY_WAIT: Duration = Duration::from_secs(7);
-/// The longest lifetime that a workload with this check gives a ticket.
-const TICKET_LIFE_MAX_MS: i64 = 10_000;
 
 /// Checks that only the records of tickets remain, and the tombstones that `keeps_tombstone` accepts.
 pub fn none_remain(servers: &[Server], keeps_tombstone: impl Fn(&str) -> bool) -> Checked {
     for server in servers {
-        // A worker of 1.0.0 does not delete a ticket's note, which then expires with the ticket.
-        let expires_with_ticket = |key: &str| {
-            let left_ms = server.command(&["PTTL", key]).int();
-            left_ms.is_some_and(|ms| (0..=TICKET_LIFE_MAX_MS).contains(&ms))
-        };
         // The record of a consumed ticket stays for as long as its job may be delivered again.
-        let may_remain = |key: &str| {
-            key.contains(":spent:")
-                || key.contains(":ticket:") && expires_with_ticket(key)
-                || key.contains(":tomb:") && keeps_tombstone(key)
-        };
+        let may_remain =
+            |key: &str| key.contains(":spent:") || key.contains(":tomb:") && keeps_tombstone(key);
         let mut keys = Vec::new();
         let is_clean = holds_within(EXPIRY_WAIT, || {
             keys = leftovers(server);

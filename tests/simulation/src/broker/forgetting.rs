@@ -78,23 +78,24 @@ impl Actor {
         for _ in 0..self.user.rng.within((0, 3)) {
             let mut checker = self.broker();
             checker.user.client = self.user.rng.index(stage.world.plan.clients);
-            let (is_older, pause_max) = (self.user.rng.chance(500), self.user.rng.index(2) * 60);
+            let (is_last_release, pause_max) =
+                (self.user.rng.chance(500), self.user.rng.index(2) * 60);
             checker.start(move |mut checker| async move {
                 for _ in 0..CHECKS {
-                    checker.check(is_older).await;
+                    checker.check(is_last_release).await;
                     sleep(checker.user.some_ms((1, 1 + pause_max as u64))).await;
                 }
             });
         }
     }
 
-    async fn check(&self, is_older: bool) {
+    async fn check(&self, is_last_release: bool) {
         let once = self.once().expect("only run-once payments are forgotten");
-        if !is_older {
+        if !is_last_release {
             let _ = once.is_done().await;
         } else if let Some(nodes) = nodes_of(&self.user.stage.clients[self.user.client]) {
             let keys = Keys::new(&nodes.env.settings.key_prefix, once.name());
-            check_like_older_client(&nodes, keys.expect("the name is valid")).await;
+            check_like_last_release(&nodes, keys.expect("the name is valid")).await;
         }
     }
 
@@ -110,9 +111,9 @@ impl Actor {
     }
 }
 
-/// Sends the commands with which released versions check a record, and copy it to the nodes that lack it. Those
-/// clients stay in use, so this function must not follow changes of the engine.
-async fn check_like_older_client(nodes: &NodeSet, keys: Keys) {
+/// Sends the commands with which the last release checks a record, and copies it to the nodes that lack it. Those
+/// clients run during an upgrade, so this function must not follow changes of the engine.
+async fn check_like_last_release(nodes: &NodeSet, keys: Keys) {
     let (settings, asked_at) = (&nodes.env.settings, nodes.env.clock.now());
     let (timeout, mark) = (settings.node_timeout(settings.ttl), TicketId::once());
     let check = Command::CheckDone {

@@ -242,10 +242,6 @@ impl Scenario {
                 Scenario::restarting_alone().over_sockets(),
             ),
             (
-                "sockets-upgrading-alone",
-                Scenario::upgrading_alone().over_sockets(),
-            ),
-            (
                 "sockets-short-losses",
                 Scenario::short_losses().over_sockets(),
             ),

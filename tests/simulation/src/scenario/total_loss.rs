@@ -42,14 +42,6 @@ impl Scenario {
         }
     }
 
-    /// Like `restarting_alone`, while half of the clients behave like version 1.4.0.
-    pub fn upgrading_alone() -> Self {
-        Scenario {
-            without_guarded_write_back: 500,
-            ..Scenario::restarting_alone()
-        }
-    }
-
     /// The only faults are brief, empty restarts of one or two guarded nodes. Every holder must keep its lock.
     pub fn short_losses() -> Self {
         Scenario {

@@ -1,4 +1,4 @@
-//! A holder of the current version. `holders/release.py` does the same with an earlier release.
+//! A holder that uses the engine directly.
 //!
 //! The start of a lock's name selects what its holders do. A holder relies on the last deadline that it saw, so it may
 //! continue to work after it has noticed the loss.

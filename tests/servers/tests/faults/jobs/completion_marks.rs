@@ -114,15 +114,14 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     }
 }
 
-/// Release 1.0.0 writes neither the adopter nor the worker lock.
+/// A stored mark can lack the adopter and the worker lock.
 #[test]
-fn adopt_with_relock_is_rejected_while_a_worker_of_version_1_0_0_holds_the_lock() {
+fn adopt_with_relock_is_rejected_while_an_unrecorded_adopter_holds_the_lock() {
     let servers = three();
     let client = blocking(&servers.urls());
     let tickets = [
         ticket_of(client.mutex("a").acquire(())),
         ticket_of(client.semaphore("b", 4).acquire(())),
-        ticket_of(client.rwlock("c").read().acquire(())),
     ];
     for ticket in &tickets {
         let worker = client.adopt_with(ticket, AcquireOptions::new().ttl(HOUR / 2));
