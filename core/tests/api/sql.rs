@@ -93,7 +93,9 @@ fn fence_ignores_unrelated_database_errors_even_if_they_quote_the_statement() {
                 "database \"app\" does not exist",
             ] {
                 let message = format!("{failure} [SQL: {statement}]");
-                let kind = error_after(&guard, dialect, &statement, &message);
+                // The rest of the statement depends on the time.
+                let start = statement.split('(').next().expect("a first part");
+                let kind = error_after(&guard, dialect, start, &message);
                 assert_eq!(kind, ErrorKind::Cancelled, "{message}");
             }
         }

@@ -36,7 +36,7 @@ fn a_node_that_lost_its_data_is_shown_and_can_be_admitted() {
         shown.out
     );
     let json = of(&["health", "--json"]);
-    assert_eq!(json.out.matches("\"guarded_ms\": null").count(), 2);
+    assert_eq!(json.out.matches("\"not_voting_ms\": null").count(), 2);
     let wrong = of(&["admit", "redis://127.0.0.1:1"]);
     assert_eq!(wrong.code, Some(2), "{wrong:?}");
     let admitted = of(&["admit", &servers[1].url()]);

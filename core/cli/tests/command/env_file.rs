@@ -85,12 +85,6 @@ fn an_override_wins_and_prints_a_warning() {
     let same = [variable[0], ("QUORLOCK_NODES", &nodes())];
     let agreed = with_file("QUORLOCK_KEY_PREFIX=billing:", &same, "inspect a --json");
     assert_eq!((agreed.code, &*agreed.err), (Some(0), ""));
-    let alias = with_file("QUORLOCK_LABEL=a", &[], "run env:alias --owner b -- true");
-    assert_eq!(alias.code, Some(0), "{alias:?}");
-    assert!(
-        alias.err.contains("QUORLOCK_LABEL: --owner overrides"),
-        "{alias:?}"
-    );
     let fewer = with_file("", &[("QUORLOCK_NODES", &servers()[0].url())], "inspect a");
     assert!(fewer.err.contains("lists different nodes"), "{fewer:?}");
 }

@@ -66,7 +66,7 @@ fn a_redelivery_during_the_first_run_must_be_retried() {
 #[test]
 fn a_scheduled_resource_is_not_scheduled_twice() {
     let _ticket = detach("tickets:scheduled", &["--ttl", "30s"]);
-    let twice = run(&["run", "tickets:scheduled", "--detach", "--wait", "0"]);
+    let twice = run(&["ticket", "tickets:scheduled", "--wait", "0"]);
     assert_eq!((twice.code, &twice.out[..]), (Some(75), ""), "{twice:?}");
 }
 
@@ -100,7 +100,7 @@ fn a_ticket_expires_after_its_ttl() {
 #[test]
 fn an_adopted_lock_can_be_passed_on_with_a_new_ticket() {
     let first = detach("tickets:chain", &[]);
-    let second = adopt(&first, &["run", "--detach"]);
+    let second = adopt(&first, &["ticket"]);
     assert_eq!(second.code, Some(0), "{second:?}");
     let end = adopt(second.out.trim(), &["run", "--", "echo", "end"]);
     assert_eq!((end.code, &end.out[..]), (Some(0), "end\n"), "{end:?}");
@@ -160,7 +160,7 @@ fn the_work_of_a_command_that_was_interrupted_is_not_done() {
 fn a_ticket_that_cannot_be_printed_releases_its_lock() {
     let full = std::fs::File::create("/dev/full").expect("/dev/full exists");
     let mut command = quorlock();
-    command.args(["run", "tickets:nobody", "--detach", "--ticket-ttl", "1h"]);
+    command.args(["ticket", "tickets:nobody", "--ticket-ttl", "1h"]);
     let ran = ran(command.stdout(full).output().expect("the process starts"));
     assert_eq!(ran.code, Some(70), "{ran:?}");
     eventually(LONG, "the lock is released", || {
@@ -184,7 +184,7 @@ fn run_once_ticket_is_not_detached_and_records_its_job() {
     let job = client.once("tickets:run-once", LONG);
     let ticket = job.publish((), |ticket| Ok::<_, quorlock::Error>(ticket.encode()));
     let ticket = ticket.expect("no faults").expect("not done");
-    let detached = adopt(&ticket, &["run", "--detach"]);
+    let detached = adopt(&ticket, &["ticket"]);
     assert_eq!(detached.code, Some(2), "{detached:?}");
     let worked = adopt(&ticket, &["run", "--", "true"]);
     assert_eq!(worked.code, Some(0), "{worked:?}");

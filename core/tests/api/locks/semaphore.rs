@@ -318,13 +318,18 @@ async fn mutex_with_the_same_name_is_a_separate_lock() {
 #[test]
 fn invalid_arguments_are_rejected_and_the_maximum_limit_works() {
     let client = blocking::Client::connect(["memory://semaphore-wrong"]).expect("valid");
-    for (limit, wanted) in [(0, 1), (1001, 1), (3, 0), (3, 4)] {
+    for (limit, wanted, field) in [
+        (0, 1, "limit"),
+        (1001, 1, "limit"),
+        (3, 0, "permits"),
+        (3, 4, "permits"),
+    ] {
         let error = client
             .semaphore("s", limit)
             .acquire(permits(wanted))
             .expect_err("invalid");
         let found = (error.kind(), error.field());
-        assert_eq!(found, (ErrorKind::InvalidArgument, Some("permits")));
+        assert_eq!(found, (ErrorKind::InvalidArgument, Some(field)));
         assert_eq!(error.resource(), Some("s"));
     }
     let error = client
