@@ -69,7 +69,6 @@ def _run_loads(arguments: argparse.Namespace) -> list[str]:
         arguments.lifetime,
         default.lock_ttl,
         default.standing_payments,
-        arguments.unpaged,
         default.crashing_payments,
     )
     groups = [
@@ -138,7 +137,6 @@ def _parse() -> argparse.Namespace:
     add("--load", type=some_of(loads), default=loads, help=",".join(loads))
     payments = f"default: {SHORT.payments}, or {FULL.payments} with --full; some loads use a part"
     add("--payments", type=int, help=payments)
-    add("--unpaged", action="store_true", help="run only the scheduler of 1.2.0")
     delays = f"{SHORT.job_seconds * 1000:.0f}, or {FULL.job_seconds * 1000:.0f} with --full"
     add("--job-ms", type=float, help=f"the provider's delay; default: {delays}")
     add(

@@ -49,8 +49,6 @@ class Size:
     lock_ttl: float | None = None
     #: The number of payments in the `standing` load, if it is lower than in the other loads.
     standing_payments: int | None = None
-    #: Whether both schedulers are the unpaged scheduler of 1.2.0.
-    is_unpaged: bool = False
     #: The number of payments in `crashing`. If they all fit in the worker, each crash hits them all.
     crashing_payments: int | None = None
 
@@ -78,8 +76,6 @@ class Load:
         self.retry_seconds = PROVIDER_OUTAGE + 1 if name == "provider" else 2 * self.poll_seconds
         # A full server accepts no new ticket, so the first tickets last for the whole run.
         self.ticket_ttl = 100 * self.lifetime if name == "full" else self.lifetime
-        unpaged = 2 if size.is_unpaged else int(name in ("provider", "full"))
-        self.schedulers = ["unpaged_scheduler"] * unpaged + ["scheduler"] * (2 - unpaged)
         #: Whether the load must make a ticket expire. A custom lifetime or paging can prevent that.
         self.expires_tickets = name != "full" and size.lifetime is None and self.payments <= PAGE_ROWS
         others = math.ceil(STANDING_QUEUE * self.lifetime * slots / OTHER_SECONDS)

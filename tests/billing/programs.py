@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from loads import JOB_ATTEMPTS, KILL_POINTS, OTHER_SECONDS
-from task_pages import SUFFIXES, unpaged_scheduler
+from task_pages import SUFFIXES
 
 if TYPE_CHECKING:
     from loads import Load
@@ -18,17 +18,6 @@ HERE = Path(__file__).resolve().parent
 QUEUES = ["bullmq", "celery"]
 #: The maximum TTL of a ticket in lifetimes, as with the defaults of 10 minutes and 24 hours.
 GROWTH = 144
-#: The scheduler of 1.2.0 gets the project's settings.
-_UNPAGED = {
-    "python": {
-        "from tasks import DATABASE_URL, ": "from settings import DATABASE_URL\nfrom tasks import "
-    },
-    "js": {
-        "const WEEK_MS": "const { BROKER_URL, REDIS_URL } = process.env\nconst WEEK_MS",
-        "'redis://127.0.0.1:6379'": "REDIS_URL",
-        "{ host: 'localhost', port: 6379 }": "{ url: BROKER_URL }",
-    },
-}
 
 
 @dataclass(frozen=True)
@@ -40,12 +29,9 @@ class Packages:
 
 
 def install(app: Project, load: Load, packages: Packages, *, is_plain: bool) -> None:
-    """Writes the project's programs or the plain recipe, and the scheduler of 1.2.0."""
+    """Writes the project's programs or the plain recipe."""
     replacements = (_for_celery if app.language == "python" else _for_bullmq)(load, is_plain=is_plain)
-    unpaged = unpaged_scheduler(app.language)
-    for old, new in _UNPAGED[app.language].items():
-        unpaged = unpaged.replace(old, new)
-    files = {f"unpaged_scheduler{SUFFIXES[app.language]}": unpaged}
+    files: dict[str, str] = {}
     if is_plain:
         files = {path.name: path.read_text() for path in HERE.glob(f"plain/*{SUFFIXES[app.language]}")}
     app.concurrency = load.size.concurrency
@@ -97,11 +83,11 @@ def _for_celery(load: Load, *, is_plain: bool) -> dict[str, str]:
         "app = Celery(broker=BROKER_URL)": "app = Celery(broker=BROKER_URL)\nfaults.observe(app)",
         "def charge(payment: int": "@faults.observed\ndef charge(payment: int",
         "status = provider.charge(": "status = faults.call_provider(provider.charge, ",
-        "time.sleep(5)": "time.sleep(faults.end_pass())",
     }
     if is_plain:
         return shared | {
             "@app.task ": f"@app.task(autoretry_for=(Exception,), {retries}, {backoff}) ",
+            "time.sleep(5)": "time.sleep(faults.end_pass())",
             "REPUBLISH_SECONDS = 600": f"REPUBLISH_SECONDS = {load.ticket_ttl}",
         }
     return shared | {

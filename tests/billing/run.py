@@ -126,7 +126,7 @@ class Run:
         if load.name not in LATE_WORKERS:
             self._app.serve(*workers)
             self._wait("workers have started", lambda: history.read().ready_workers, WORKERS)
-        self._app.serve(*(["scheduler"] * 2 if self.is_plain else load.schedulers))
+        self._app.serve("scheduler", "scheduler")
         if load.name in LATE_WORKERS:
             self._wait("payments are published", lambda: count_jobs(broker), 1)
             self._idle_until(time.monotonic() + LATE_WORKERS[load.name] * load.lifetime)
