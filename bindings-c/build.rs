@@ -8,12 +8,12 @@ fn main() {
     let system = std::env::var("CARGO_CFG_TARGET_OS");
     if system.as_deref() == Ok("macos") {
         // Programs record this name when they link. The default would be the library's build path.
-        println!("cargo:rustc-cdylib-link-arg=-Wl,-install_name,@rpath/libquorlock.0.dylib");
+        println!("cargo:rustc-cdylib-link-arg=-Wl,-install_name,@rpath/libquorlock.2.dylib");
     }
     if system.as_deref() == Ok("linux") {
         // `rustc-cdylib-link-arg` would skip the tests' copy of the library, which Cargo builds as an example.
         // `rustc-link-arg` applies to all targets, and is harmless for executables.
-        println!("cargo:rustc-link-arg=-Wl,-soname,libquorlock.so.0");
+        println!("cargo:rustc-link-arg=-Wl,-soname,libquorlock.so.2");
         println!("cargo:rustc-link-arg=-Wl,-z,nodelete");
     }
 }

@@ -4,7 +4,7 @@ C_BUILT := target/c
 C_LIB := $(C_BUILT)/lib
 C_FLAGS := -std=gnu11 -O1 -g -Wall -Wextra -Wpedantic -Ibindings-c/include
 # The name that programs load at run time. build.rs records it in the library.
-C_RUNTIME_NAME := $(if $(MACOS),libquorlock.0.dylib,libquorlock.so.0)
+C_RUNTIME_NAME := $(if $(MACOS),libquorlock.2.dylib,libquorlock.so.2)
 # $(call C_LINK,PATH) links a program with the library. PATH leads from the program's directory to C_LIB.
 C_LINK = -L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$(if $(MACOS),@loader_path,$$ORIGIN)/$(1)'
 # Programs load the library dynamically, so a change to the engine does not require recompiling them.

@@ -1,8 +1,15 @@
 cmake_minimum_required(VERSION 3.13)
 project(quorlock_use C)
 
-# Request an old version on purpose, to check that newer versions satisfy it.
-find_package(quorlock 0.1 REQUIRED)
+foreach(incompatible 1.0 1.99 3.0)
+    find_package(quorlock ${incompatible} QUIET)
+    if(quorlock_FOUND)
+        message(FATAL_ERROR "quorlock ${quorlock_VERSION} accepted a request for ${incompatible}")
+    endif()
+endforeach()
+
+# Request the oldest compatible version, to check that newer versions satisfy it.
+find_package(quorlock 2.0 REQUIRED)
 add_executable(use use.c)
 target_link_libraries(use PRIVATE quorlock::quorlock)
 if(WIN32)

@@ -69,8 +69,8 @@ render_template quorlock-config-version.cmake.in "$root$libdir/cmake/quorlock/qu
 case $shared in
 *.dylib)
     # The file name must match the install name that build.rs sets.
-    install -m 755 "$shared" "$root$libdir/libquorlock.0.dylib"
-    ln -sf libquorlock.0.dylib "$root$libdir/libquorlock.dylib"
+    install -m 755 "$shared" "$root$libdir/libquorlock.2.dylib"
+    ln -sf libquorlock.2.dylib "$root$libdir/libquorlock.dylib"
     if [[ -n $static ]]; then install -m 644 "$static" "$root$libdir/libquorlock.a"; fi
     ;;
 *.dll)
@@ -84,8 +84,8 @@ case $shared in
 *)
     install -m 755 "$shared" "$root$libdir/libquorlock.so.$version"
     "${STRIP:-strip}" --strip-unneeded "$root$libdir/libquorlock.so.$version"
-    ln -sf "libquorlock.so.$version" "$root$libdir/libquorlock.so.0"
-    ln -sf libquorlock.so.0 "$root$libdir/libquorlock.so"
+    ln -sf "libquorlock.so.$version" "$root$libdir/libquorlock.so.2"
+    ln -sf libquorlock.so.2 "$root$libdir/libquorlock.so"
     if [[ -n $static ]]; then
         functions=$("${NM:-nm}" -D --defined-only "$shared" | awk '$3 ~ /^quorlock_/ { print $3 }')
         prelink_static "$static" "$functions" "$root$libdir/libquorlock.a"

@@ -1,6 +1,7 @@
 //! The C functions that take a lock from its holder: breaking a stuck lock, and simulating a loss in a test.
 
 use std::ffi::c_char;
+use std::mem::offset_of;
 use std::ptr;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
 use crate::convert::{read_optional_str, read_str};
 use crate::handle::{Live, Table};
-use crate::option_value::{UNSET, UNSET_FLAG, zeroed_error};
+use crate::option_value::{UNSET, UNSET_FLAG, check_initialized};
 use crate::options::{count, optional_flag, optional_span};
 use crate::out_params::{Out, OutStruct};
 use crate::report_fields::{OwnedReport, entry_at};
@@ -35,6 +36,8 @@ pub struct BreakReportHandle {
 pub struct CBreakOptions {
     /// `sizeof(quorlock_break_options)`.
     pub size: usize,
+    /// Set by the `_INIT` macro, so that the library can detect a zero-filled struct. Do not change it.
+    pub init_marker: u64,
     /// How long to wait until the lock is free. Default: 30 s.
     pub wait_ms: u64,
     /// Breaks only the holders whose owner starts with these fields, such as `web-3` (host) or
@@ -42,18 +45,16 @@ pub struct CBreakOptions {
     pub holder: *const c_char,
     /// Breaks only this slot of a semaphore. Default: every holder.
     pub slot: u64,
-    /// Cancels the call. A lock that is already broken stays broken. Default: none.
-    pub canceller: *const CancellerHandle,
     /// Whether to delete the lock's keys immediately: 1 or 0. With 1, two processes can hold the lock
     /// at the same time. Default: 0.
     pub force: i32,
-    /// Do not change this field. The library uses it to detect a struct that was filled with zeros.
-    pub reserved: i32,
+    /// Cancels the call. A lock that is already broken stays broken. Default: none.
+    pub canceller: *const CancellerHandle,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and has only integers and pointers.
 unsafe impl Versioned for CBreakOptions {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const LAST_REQUIRED_OFFSET: usize = offset_of!(Self, canceller);
 }
 
 /// The engine's options for a break, and its canceller.
@@ -63,12 +64,12 @@ impl CBreakOptions {
     fn unset() -> Self {
         CBreakOptions {
             size: size_of::<Self>(),
+            init_marker: UNSET,
             wait_ms: UNSET,
             holder: ptr::null(),
             slot: UNSET,
-            canceller: ptr::null(),
             force: UNSET_FLAG,
-            reserved: UNSET_FLAG,
+            canceller: ptr::null(),
         }
     }
 
@@ -82,10 +83,7 @@ impl CBreakOptions {
     ) -> Result<Given, Box<CallError>> {
         // SAFETY: guaranteed by the caller.
         let given = unsafe { read_options(pointer, Self::unset()) }?;
-        // 0 is a valid value of every other field, but an omitted `slot` must not select slot 0.
-        if given.reserved != UNSET_FLAG {
-            return Err(zeroed_error("break_options").into());
-        }
+        check_initialized("break_options", given.init_marker)?;
         // SAFETY: guaranteed by the caller.
         let mut options = BreakOptions::new(unsafe { read_str("break.reason", reason) }?);
         // SAFETY: guaranteed by the caller.

@@ -64,9 +64,9 @@ pub(crate) unsafe fn read_str_array<'a>(
     (0..count.min(ARRAY_READ_MAX)).map(text).collect()
 }
 
-/// Returns whole microseconds, rounded down. Saturates at `u64::MAX`.
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+/// Returns milliseconds with their fraction.
+pub(crate) fn fractional_millis(duration: Duration) -> f64 {
+    duration.as_nanos() as f64 / 1e6
 }
 
 /// Returns whole milliseconds, rounded down. Saturates at `u64::MAX`.

@@ -1,7 +1,7 @@
 //! Converts the engine's reports to the generated C structs in `report_structs.rs`.
 //!
 //! Each struct reads its members by field name from a [`FieldReader`]. C has no optional values, so a missing value
-//! becomes NULL, -1 or `QUORLOCK_UNSET`, as each member's comment states.
+//! becomes NULL, 0 or -1, as each member's comment states.
 
 use std::ffi::{CString, c_char};
 use std::ptr;
@@ -10,9 +10,8 @@ use engine::report_schema::{self, Fields, Value};
 
 use crate::c_string::to_c_string;
 use crate::call_error::{CallError, to_c_message};
-use crate::convert::{micros, millis};
+use crate::convert::{fractional_millis, millis};
 use crate::mode::Mode;
-use crate::option_value::UNSET;
 
 /// A C struct that represents one of the engine's reports.
 pub(crate) trait ReportStruct: Copy {
@@ -105,18 +104,18 @@ impl FieldReader {
         }
     }
 
-    /// Returns `QUORLOCK_UNSET` for a missing value.
-    pub(crate) fn micros(&self, name: &str) -> u64 {
+    /// Returns -1 for a missing value.
+    pub(crate) fn fractional_millis(&self, name: &str) -> f64 {
         match self.value(name) {
-            Value::Duration(duration) => micros(*duration),
-            _ => UNSET,
+            Value::Duration(duration) => fractional_millis(*duration),
+            _ => -1.0,
         }
     }
 
     pub(crate) fn millis(&self, name: &str) -> u64 {
         match self.value(name) {
             Value::Duration(duration) => millis(*duration),
-            _ => UNSET,
+            _ => 0,
         }
     }
 

@@ -47,7 +47,7 @@ pub struct RunInfo {
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and has only integers and pointers.
 unsafe impl Versioned for RunInfo {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const LAST_REQUIRED_OFFSET: usize = std::mem::offset_of!(Self, outcome);
 }
 
 static RUNS: Table<StoredRun> = Table::new(12);

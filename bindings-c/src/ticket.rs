@@ -54,7 +54,7 @@ pub struct TicketInfo {
 
 // SAFETY: `repr(C)`, `size` is first, and all fields are integers or pointers.
 unsafe impl Versioned for TicketInfo {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const LAST_REQUIRED_OFFSET: usize = std::mem::offset_of!(Self, fencing_token);
 }
 
 static TICKETS: Table<TicketEntry> = Table::new(4);

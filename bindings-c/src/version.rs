@@ -17,7 +17,7 @@ const VERSION: &CStr =
 #[unsafe(link_section = ".init_array")]
 static AT_START: extern "C" fn() = crate::unwinder::initialize;
 
-/// Returns the library's version, such as `1.0.0`. The string is static and never NULL.
+/// Returns the library's version, such as `2.0.0`. The string is static and never NULL.
 /// `QUORLOCK_VERSION` is the version of this header.
 ///
 /// Threads: you can call this function from any thread.
@@ -27,7 +27,8 @@ pub extern "C" fn quorlock_version() -> *const c_char {
 }
 
 /// Returns the library's ABI version. A program that is compiled with this header works with any
-/// library whose ABI version is at least `QUORLOCK_ABI_VERSION`.
+/// library of the same major version whose ABI version is at least `QUORLOCK_ABI_VERSION`. A library
+/// of a lower major version always returns a smaller number.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]

@@ -16,8 +16,9 @@ use crate::call_error::CallError;
 /// # Safety
 /// The type must be `repr(C)`, start with a `usize`, and be valid when all its bytes are zero.
 pub(crate) unsafe trait Versioned: Copy {
-    /// The size of the struct in the oldest header that declared it.
-    const SIZE_MIN: usize;
+    /// The offset of the last field in the struct's first version. The caller's struct must include that field.
+    /// Do not change this constant when you append a field.
+    const LAST_REQUIRED_OFFSET: usize;
 }
 
 /// Returns the `size` field of the caller's struct. Returns an error if `target` is NULL or the size is
@@ -43,7 +44,7 @@ fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), B
     let expected = size_of::<T>();
     let advice = if size > expected {
         "Do not use a header that is newer than the library"
-    } else if size < T::SIZE_MIN || !size.is_multiple_of(align_of::<usize>()) {
+    } else if size <= T::LAST_REQUIRED_OFFSET || !size.is_multiple_of(align_of::<usize>()) {
         "Check that your struct matches quorlock.h"
     } else {
         return Ok(());
@@ -95,5 +96,72 @@ pub(crate) unsafe fn read_options<T: Versioned>(
         let size = read_size("options", target)?;
         ptr::copy_nonoverlapping(target.cast::<u8>(), options.as_mut_ptr().cast::<u8>(), size);
         Ok(options.assume_init())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::mem::offset_of;
+
+    use super::*;
+    use crate::out_params::{OutParams, OutStruct};
+
+    /// A struct in a later library, which has appended a field.
+    #[repr(C)]
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    struct Grown {
+        size: usize,
+        required: u64,
+        appended: u64,
+    }
+
+    // SAFETY: the struct is `repr(C)`, starts with `size`, and has only integers.
+    unsafe impl Versioned for Grown {
+        const LAST_REQUIRED_OFFSET: usize = offset_of!(Self, required);
+    }
+
+    const FIRST_SIZE: usize = offset_of!(Grown, appended);
+    const FULL_SIZE: usize = size_of::<Grown>();
+
+    fn grown(size: usize, required: u64, appended: u64) -> Grown {
+        Grown {
+            size,
+            required,
+            appended,
+        }
+    }
+
+    #[test]
+    fn an_option_that_the_callers_struct_lacks_keeps_its_default() {
+        for (size, appended) in [(FIRST_SIZE, 0), (FULL_SIZE, 2)] {
+            // SAFETY: the struct has at least `size` bytes.
+            let read = unsafe { read_options(&grown(size, 1, 2), grown(FULL_SIZE, 0, 0)) };
+            assert_eq!(read.ok(), Some(grown(size, 1, appended)));
+        }
+    }
+
+    #[test]
+    fn initializing_stays_within_a_smaller_struct() {
+        let mut options = grown(0, 7, 7);
+        // SAFETY: the struct has at least `FIRST_SIZE` bytes.
+        let result = unsafe { initialize(&raw mut options, FIRST_SIZE, grown(FULL_SIZE, 1, 2)) };
+        assert!(result.is_ok());
+        assert_eq!(options, grown(FIRST_SIZE, 1, 7));
+    }
+
+    #[test]
+    fn a_result_stays_within_a_smaller_struct() {
+        let mut result = grown(FIRST_SIZE, 7, 7);
+        // SAFETY: the struct has at least `FIRST_SIZE` bytes.
+        let mut out = unsafe { OutStruct::new("out", &raw mut result) };
+        assert!(out.clear().is_ok());
+        out.set(grown(FULL_SIZE, 1, 2));
+        assert_eq!(result, grown(FIRST_SIZE, 1, 7));
+    }
+
+    #[test]
+    fn only_the_sizes_of_known_versions_are_accepted() {
+        let accepted = (0..100).filter(|size| check_size::<Grown>("size", *size).is_ok());
+        assert_eq!(accepted.collect::<Vec<_>>(), [FIRST_SIZE, FULL_SIZE]);
     }
 }

@@ -77,7 +77,7 @@ class Workspace:
         link(directory / "bin/node", Path(node))
         link(directory / "node_modules", ROOT / "node_modules")
         link(directory / ".local/include", ROOT / "bindings-c/include")
-        for name in ("libquorlock.so", "libquorlock.so.0"):
+        for name in ("libquorlock.so", "libquorlock.so.2"):
             link(directory / ".local/lib" / name, ROOT / "target/c/libquorlock.so")
         write_script(directory / ".venv/bin/python", f'exec {shlex.quote(sys.executable)} "$@"')
         # Unlike npx, this script never downloads a missing tool.

@@ -43,7 +43,7 @@ def for_macos(package: Path, target: str, work: Path) -> None:
     built = with_cmake("Darwin", target, work / "c", work)
     program = (built / "use").read_bytes()
     asked = list(mach_o.complaints(program))
-    assert asked == ["needs @rpath/libquorlock.0.dylib"], asked
+    assert asked == ["needs @rpath/libquorlock.2.dylib"], asked
     assert bytes(work / "c/lib") in program, "it does not know where the library is"
     asked = list(mach_o.complaints((built / "use-static").read_bytes()))
     assert not asked, asked

@@ -66,7 +66,7 @@ pub struct Completion {
 
 // SAFETY: `repr(C)`, `size` is first, and zero is a valid value of every field.
 unsafe impl Versioned for Completion {
-    const SIZE_MIN: usize = std::mem::offset_of!(Self, listing);
+    const LAST_REQUIRED_OFFSET: usize = std::mem::offset_of!(Self, due_ms);
 }
 
 impl Completion {

@@ -64,7 +64,7 @@ static void permits_out_of_bounds_are_refused(void) {
     for (size_t i = 0; i < sizeof limits / sizeof limits[0]; i++) {
         EXPECT(QUORLOCK_INVALID_ARGUMENT,
                quorlock_semaphore_acquire(client, "c:bounds", limits[i], NULL, &none));
-        CHECK(none == NULL && same(last_error().field, "permits"));
+        CHECK(none == NULL && same(last_error().field, "limit"));
     }
     uint64_t wanted[] = { 0, 4, (UINT64_C(1) << 32) + 1 };
     for (size_t i = 0; i < sizeof wanted / sizeof wanted[0]; i++) {
@@ -75,19 +75,6 @@ static void permits_out_of_bounds_are_refused(void) {
     options.permits = 1;
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_mutex_acquire(client, "c:bounds", &options, &none));
     CHECK(same(last_error().field, "permits"));
-    OK(quorlock_client_free(client));
-}
-
-/* A program built before options had permits. */
-static void options_of_an_older_program_are_served(void) {
-    quorlock_client *client = connect_with(NULL);
-    quorlock_acquire_options options = waiting(5000);
-    quorlock_guard *guard;
-    options.size = offsetof(quorlock_acquire_options, permits);
-    options.permits = 77;
-    OK(quorlock_semaphore_acquire(client, "c:older", 2, &options, &guard));
-    CHECK(slots_of(guard) == 1 || slots_of(guard) == 2);
-    OK(quorlock_guard_free(guard));
     OK(quorlock_client_free(client));
 }
 
@@ -368,7 +355,7 @@ static void an_inspection_shows_who_shares_a_lock(void) {
     OK(quorlock_client_inspect(client, "c:seen-page", &inspection));
     for (size_t i = 0; i < node_count; i++) {
         OK(quorlock_inspection_node(inspection, i, &view));
-        CHECK(view.owner == NULL && view.not_voting_ms == -1 && view.guarded_ms == -1 && view.sharers_waiting == 0);
+        CHECK(view.owner == NULL && view.not_voting_ms == -1 && view.sharers_waiting == 0);
         if (view.sharer_count == 2) {
             OK(quorlock_inspection_sharer(inspection, i, 0, &first));
             OK(quorlock_inspection_sharer(inspection, i, 1, &second));
@@ -428,7 +415,6 @@ int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(a_semaphore_lets_in_as_many_as_it_has_permits),
         TEST(permits_out_of_bounds_are_refused),
-        TEST(options_of_an_older_program_are_served),
         TEST(several_resources_are_taken_together),
         TEST(names_that_are_no_list_are_refused),
         TEST(a_lock_that_was_re_entered_is_given_back_with_the_last_guard),

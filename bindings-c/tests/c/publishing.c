@@ -58,7 +58,8 @@ static void a_duplicate_is_not_an_error(void) {
     OK(quorlock_client_inspect(client, "c:publish:twice", &inspection));
     OK(quorlock_inspection_read(inspection, &info));
     CHECK(info.job_state != NULL && strcmp(info.job_state, "queued") == 0);
-    CHECK(info.job_age_us <= 60000000 && info.job_remaining_us <= 60000000);
+    CHECK(info.job_age_ms >= 0 && info.job_age_ms <= 60000 && info.job_pause_ms == -1);
+    CHECK(info.job_remaining_ms > 0 && info.job_remaining_ms <= 60000);
     OK(quorlock_inspection_free(inspection));
     OK(quorlock_client_stats(client, &stats));
     CHECK(stats.jobs_published == 1 && stats.jobs_skipped_queued == 1 && stats.jobs_skipped_done == 0);

@@ -293,27 +293,6 @@ static void overlap_skips_a_firing_or_keeps_the_latest(void) {
     OK(quorlock_client_free(client));
 }
 
-static void structs_of_the_previous_header_are_accepted(void) {
-    quorlock_client *client = connect_with(NULL);
-    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
-    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
-    quorlock_schedule *schedule;
-    quorlock_queue *queue;
-    options.size = 32;
-    options.overlap = 3; /* beyond the size, so it is not read */
-    done.size = 88;
-    done.due_ms = 7;
-    OK(quorlock_queue_new(NULL, NULL, &queue));
-    OK(quorlock_client_schedule(client, "c:previous", &options, &schedule));
-    OK(quorlock_schedule_begin_async(schedule, QUORLOCK_UNSET, NULL, queue, NULL));
-    OK(quorlock_queue_next(queue, 30000, &done));
-    CHECK(done.due_ms == 7);
-    complete(done.guard);
-    OK(quorlock_queue_free(queue));
-    OK(quorlock_schedule_free(schedule));
-    OK(quorlock_client_free(client));
-}
-
 int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(a_firing_runs_once_and_runs_do_not_overlap),
@@ -325,7 +304,6 @@ int main(int argc, char **argv) {
         TEST(unfinished_firings_are_returned_oldest_first),
         TEST(a_manual_run_takes_the_mutex_and_replaces_no_firing),
         TEST(overlap_skips_a_firing_or_keeps_the_latest),
-        TEST(structs_of_the_previous_header_are_accepted),
     };
     return RUN(tests);
 }

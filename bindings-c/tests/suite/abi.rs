@@ -8,19 +8,19 @@ use std::process::Command;
 use crate::header::{fields, functions, text};
 use crate::program::{binding, compile, compiler, folder, library, succeed};
 
-/// The public structs and their sizes on 64-bit targets. If a struct grows, `QUORLOCK_ABI_VERSION` increases and
-/// `SIZE_MIN` keeps the size listed here.
-const SIZES: [(&str, usize); 23] = [
-    ("client_options", 272),
+/// The public structs and their sizes in version 2.0.0, on 64-bit targets. Do not change a size when its struct grows:
+/// `matrix.rs` checks that every function accepts this size, and rejects a smaller one.
+pub const SIZES: [(&str, usize); 23] = [
+    ("client_options", 248),
     ("acquire_options", 72),
     ("schedule_options", 40),
     ("run_info", 48),
-    ("break_options", 48),
+    ("break_options", 56),
     ("error", 88),
     ("outcome", 48),
     ("ticket_info", 40),
-    ("inspection_info", 56),
-    ("node_view", 96),
+    ("inspection_info", 88),
+    ("node_view", 88),
     ("slot_view", 24),
     ("sharer_view", 32),
     ("listing_info", 40),
@@ -29,19 +29,11 @@ const SIZES: [(&str, usize); 23] = [
     ("listed_node", 32),
     ("break_info", 56),
     ("health_info", 40),
-    ("node_health", 112),
+    ("node_health", 104),
     ("warning", 24),
-    ("stats", 136),
+    ("stats", 240),
     ("completion", 104),
-    ("event", 56),
-];
-
-/// The structs that grow when a field is added to a report, each with its last 8-byte member at the size in `SIZES`.
-/// `make api` appends the new member and raises `QUORLOCK_ABI_VERSION`.
-const GROWING: [(&str, &str); 3] = [
-    ("stats", "nodes_back"),
-    ("event", "cause"),
-    ("inspection_info", "state"),
+    ("event", 64),
 ];
 
 /// Returns the names of the symbols that `library` exports.
@@ -71,21 +63,19 @@ fn the_library_exports_what_the_header_declares_and_nothing_else() {
 fn the_library_has_its_soname_and_cannot_be_unloaded() {
     let said = succeed(Command::new("readelf").arg("-d").arg(library()));
     assert!(
-        said.contains("Library soname: [libquorlock.so.0]"),
+        said.contains("Library soname: [libquorlock.so.2]"),
         "{said}"
     );
     assert!(said.contains("NODELETE"), "{said}");
 }
 
 #[test]
-fn structs_have_the_sizes_that_programs_were_built_with() {
+fn no_struct_has_shrunk() {
     let mut source = String::from("#include <quorlock.h>\n#include <assert.h>\n");
     for (name, size) in SIZES {
-        let end = match GROWING.iter().find(|(growing, _)| *growing == name) {
-            Some((_, last)) => format!("offsetof(quorlock_{name}, {last}) + 8"),
-            None => format!("sizeof(quorlock_{name})"),
-        };
-        source.push_str(&format!("static_assert({end} == {size}, \"{name}\");\n"));
+        source.push_str(&format!(
+            "static_assert(sizeof(quorlock_{name}) >= {size}, \"{name}\");\n"
+        ));
     }
     source.push_str("int main(void) { return quorlock_abi_version() != QUORLOCK_ABI_VERSION; }\n");
     let path = folder("sizes-source").join("sizes.c");
@@ -101,9 +91,10 @@ fn structs_have_the_sizes_that_programs_were_built_with() {
     assert_eq!(declared.len(), SIZES.len());
 }
 
-/// Options that are initialized with the macro must behave like NULL options.
+/// Options that are initialized with the macro must behave like NULL options. A struct must not end with padding,
+/// which a later library would read as an appended field.
 #[test]
-fn init_macros_leave_every_option_unset() {
+fn init_macros_leave_every_option_unset_and_no_padding_at_the_end() {
     let mut source = String::from("#include <quorlock.h>\n#include <assert.h>\n\n");
     source.push_str("int main(void) {\n");
     for name in [
@@ -115,14 +106,17 @@ fn init_macros_leave_every_option_unset() {
         let init = format!("QUORLOCK_{}_INIT", name.to_uppercase());
         source.push_str(&format!("    quorlock_{name} {name} = {init};\n"));
         for field in fields(name).iter().skip(1) {
-            let unset = match (field.kind.as_str(), field.name.as_str()) {
-                (_, "restart_guard") => "0",
-                ("uint64_t", _) => "QUORLOCK_UNSET",
-                ("int32_t", _) => "QUORLOCK_UNSET_FLAG",
+            let unset = match field.kind.as_str() {
+                "uint64_t" => "QUORLOCK_UNSET",
+                "int32_t" => "QUORLOCK_UNSET_FLAG",
                 _ => "NULL",
             };
             source.push_str(&format!("    assert({name}.{} == {unset});\n", field.name));
         }
+        let last = fields(name).pop().expect("a field").name;
+        source.push_str(&format!(
+            "    assert(offsetof(quorlock_{name}, {last}) + sizeof {name}.{last} == sizeof {name});\n"
+        ));
     }
     source.push_str("    return 0;\n}\n");
     let path = folder("unset-source").join("unset.c");

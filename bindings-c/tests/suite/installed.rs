@@ -84,7 +84,7 @@ fn the_linking_guide_shows_only_tested_commands() {
         (" -o with-pkg-config", ""),
         (" -o static", ""),
         (" -o all-static", ""),
-        ("quorlock 0.1", "quorlock"),
+        ("quorlock 2.0", "quorlock"),
         ("(use ", "(program "),
         ("TARGET use ", "TARGET program "),
         (":use>", ":program>"),

@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use crate::abi::SIZES;
 use crate::header::{Function, Parameter, functions};
 use crate::program::{command, compile, folder, succeed};
 
@@ -279,11 +280,17 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
                     Some(OK),
                 ),
                 case("misaligned", format!("misaligned_{options}()"), Some(OK)),
+                case(
+                    "of its first size",
+                    sized(&first_size(options).to_string()),
+                    Some(OK),
+                ),
             ];
             for size in [
                 "0",
                 "1",
                 "8",
+                &format!("{} - 8", first_size(options)),
                 &format!("sizeof(quorlock_{options}) + 8"),
                 "SIZE_MAX",
             ] {
@@ -341,8 +348,9 @@ fn places(function: &Function, out: &mut String) {
             "        unsigned char {name}[sizeof({kind}) + 16] __attribute__((aligned(16)));\n        \
              memset({name}, POISON, sizeof {name});"
         );
-        if let Class::StructOut(_) = class(parameter) {
-            let _ = writeln!(out, "        *(size_t *)(void *){name} = sizeof({kind});");
+        if let Class::StructOut(kind) = class(parameter) {
+            let size = first_size(kind);
+            let _ = writeln!(out, "        *(size_t *)(void *){name} = {size};");
         }
     }
 }
@@ -388,15 +396,15 @@ fn call(
             Some((at, _)) if at == index => continue,
             _ => 0,
         };
-        let (kind, from) = match class(parameter) {
-            Class::HandleOut => ("void *", "0"),
-            Class::ScalarOut(kind) => (kind, "0"),
-            Class::StructOut(_) => (parameter.kind.trim_end_matches(" *"), "sizeof(size_t)"),
+        let (size, from) = match class(parameter) {
+            Class::HandleOut => ("sizeof(void *)".to_owned(), "0"),
+            Class::ScalarOut(kind) => (format!("sizeof({kind})"), "0"),
+            Class::StructOut(kind) => (first_size(kind).to_string(), "sizeof(size_t)"),
             _ => continue,
         };
         let _ = writeln!(
             out,
-            "        check_out(\"{what}\", status, {name} + {offset}, {from}, sizeof({kind}));"
+            "        check_out(\"{what}\", status, {name} + {offset}, {from}, {size});"
         );
     }
     for parameter in &function.parameters {
@@ -417,18 +425,10 @@ fn call(
     out
 }
 
-/// Returns the original size of an out-struct. Programs that were compiled with that size must still work.
-fn first_size(kind: &str) -> String {
-    match kind {
-        "node_health" | "node_view" => format!("offsetof(quorlock_{kind}, guarded_ms)"),
-        "error" => "offsetof(quorlock_error, ticket_state)".to_owned(),
-        "completion" => "offsetof(quorlock_completion, listing)".to_owned(),
-        "listed_lock" => "offsetof(quorlock_listed_lock, backlog)".to_owned(),
-        "break_info" => "offsetof(quorlock_break_info, pause_ended)".to_owned(),
-        "stats" => "offsetof(quorlock_stats, nodes_lost)".to_owned(),
-        "inspection_info" => format!("offsetof(quorlock_{kind}, slot_count)"),
-        _ => format!("sizeof(quorlock_{kind})"),
-    }
+/// Returns the size of a struct in version 2.0.0. Programs that were compiled with that size must still work.
+fn first_size(kind: &str) -> usize {
+    let found = SIZES.iter().find(|(name, _)| *name == kind);
+    found.expect("SIZES lists every struct").1
 }
 
 /// Generates checks that an out-struct with an invalid size is rejected and not modified.

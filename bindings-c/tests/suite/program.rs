@@ -75,7 +75,7 @@ pub fn compile(name: &str, source: &Path) -> PathBuf {
 /// Like [`compile`], with compiler arguments in addition to `QUORLOCK_C_FLAGS`.
 pub fn compile_with(name: &str, source: &Path, more: &[PathBuf]) -> PathBuf {
     let folder = folder(name);
-    for link in ["libquorlock.so", "libquorlock.so.0"] {
+    for link in ["libquorlock.so", "libquorlock.so.2"] {
         std::os::unix::fs::symlink(library(), folder.join(link)).expect("an empty folder");
     }
     let program = folder.join(name);

@@ -28,8 +28,8 @@ quorlock_election *election_of(call_of *call) {
 /* The library logs nothing by itself: its events are what it has to say. */
 static void log_event(const quorlock_event *event, void *user_data) {
     (void)user_data;
-    fprintf(stderr, "%s %s %s after %" PRIu64 " us, %" PRIu32 " rounds\n", event->kind, event->resource,
-            event->detail, event->span_us, event->attempts);
+    fprintf(stderr, "%s %s %s after %.3f ms, %" PRIu32 " rounds\n", event->kind, event->resource,
+            event->detail, event->span_ms, event->attempts);
 }
 
 static quorlock_status connect_client(call_of *call) {
