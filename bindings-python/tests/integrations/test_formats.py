@@ -144,3 +144,4 @@ def test_pickled_reports_keep_the_time_without_a_vote() -> None:
     assert (view.node, health.role) == ("memory://pickles", "master")
     assert not hasattr(view, "guarded")
     assert pickle.loads(pickle.dumps(stored)) == stored
+    assert b"guarded" in pickle.dumps(stored), "the last release reads this name"
