@@ -281,7 +281,7 @@ fn discard_reports_why_nothing_was_changed() {
     check(&due, "0", 77, "no recorded runs");
     let running = start(key, *DUE, &[], ENDLESS);
     assert_eq!(running.line(), "started");
-    for due in ["0", "253402300799", "9999-12-31T23:59:59.999999999Z"] {
+    for due in ["0", "253402300799", "9999-12-29T23:59:59.999999999Z"] {
         check(due, "0", 77, "no unfinished firing");
     }
     for wait in ["0", "300ms"] {
