@@ -115,7 +115,7 @@ pub unsafe extern "C" fn quorlock_client_close(
 /// Wait until this call has returned `QUORLOCK_OK` in every process before you make the next change.
 /// Otherwise two clients could hold the same lock.
 ///
-/// An added node does not count towards a majority until the longest lock TTL in use has passed, as
+/// An added node may not count towards a majority until the longest lock TTL in use has passed, as
 /// after a restart. The client uses the old list until then.
 ///
 /// Errors:

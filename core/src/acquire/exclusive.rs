@@ -82,8 +82,8 @@ impl Acquisition {
     /// Waits up to [`LOCAL_WAIT_MAX`] for a handover, if another caller of this client holds the lock.
     async fn wait_briefly_for_handover(&self, local_waiter: &LocalWaiter) -> Option<HandedLock> {
         let seen = local_waiter.releases();
-        let until = self.deadline.min(Instant::now() + LOCAL_WAIT_MAX);
-        if !local_waiter.is_held_locally() || until == self.deadline {
+        let until = self.deadline.at.min(Instant::now() + LOCAL_WAIT_MAX);
+        if !local_waiter.is_held_locally() || until == self.deadline.at {
             return None;
         }
         let local_wait = async {

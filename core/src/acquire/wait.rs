@@ -30,20 +30,21 @@ impl Acquisition {
     ) -> Result<Acquired> {
         let (mut tries, mut releases_seen) = (0, local_waiter.releases());
         let mut was_interrupted = false;
-        waiter.can_defer_polls = Instant::now() + LONG_WAIT <= self.deadline;
+        waiter.can_defer_polls = Instant::now() + LONG_WAIT <= self.deadline.at;
         loop {
             let mut is_notified = false;
             if let Some(failure) = &last {
                 tries += 1;
                 waiter.record_latency(failure);
                 let pause = waiter.pause(failure, tries);
-                if !pause.is_zero() && Instant::now() < self.deadline {
+                if !pause.is_zero() && Instant::now() < self.deadline.at {
                     is_notified = boxed(|| {
                         self.unless_closed(self.idle(waiter, pause, local_waiter, releases_seen))
                     })
                     .await?;
                 }
-                if !is_notified && Instant::now() >= self.deadline {
+                self.allow_for_pause();
+                if !is_notified && Instant::now() >= self.deadline.at {
                     if !waiter.has_untried_slots() {
                         return Err(self.final_error(failure));
                     }
@@ -86,7 +87,7 @@ impl Acquisition {
                 }
                 Err(failure) => self.check_retryable(failure)?,
             };
-            if Instant::now() >= self.deadline
+            if Instant::now() >= self.deadline.at
                 && self.can_do_without_queue_node(queue_node, &failure)
             {
                 waiter.leave_queues();
@@ -114,7 +115,7 @@ impl Acquisition {
         local_waiter: &LocalWaiter,
         failure: &ClaimFailure,
     ) -> Result<Acquired> {
-        let limit = self.deadline + self.nodes.env.settings.node_timeout(self.options.ttl);
+        let limit = self.deadline.at + self.nodes.env.settings.node_timeout(self.options.ttl);
         let mut last = None;
         while waiter.has_untried_slots()
             && Instant::now() < limit
@@ -150,6 +151,7 @@ impl Acquisition {
         let margin = self.nodes.env.settings.stall_timeout(self.options.ttl);
         let time_left = self
             .deadline
+            .at
             .saturating_duration_since(Instant::now() + margin);
         tokio::select! {
             biased;
@@ -201,11 +203,11 @@ impl Acquisition {
         let mut until = waiter.poll_by(Instant::now() + pause);
         let listener = Arc::clone(&waiter.listener);
         while !waiter
-            .sleep(until.min(self.deadline), local_waiter, releases_seen)
+            .sleep(until.min(self.deadline.at), local_waiter, releases_seen)
             .await
         {
             let may_idle =
-                Instant::now() < self.deadline && self.engine.membership.is_current(&self.nodes);
+                Instant::now() < self.deadline.at && self.engine.membership.is_current(&self.nodes);
             let Some(queue_node) = waiter.heartbeat_node().filter(|_| may_idle) else {
                 return false;
             };
@@ -216,7 +218,7 @@ impl Acquisition {
                 biased;
                 () = listener.notified() => return true,
                 interval = waiter.heartbeat(queue_node) => interval,
-                () = sleep_until(self.deadline) => None,
+                () = sleep_until(self.deadline.at) => None,
             };
             match interval {
                 Some(interval) => until = Instant::now() + interval,

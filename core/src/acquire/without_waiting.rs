@@ -87,10 +87,11 @@ impl Acquisition {
         let settings = &self.nodes.env.settings;
         // Like a single attempt, the call may take twice an explicit timeout.
         let steps = 1 + u32::from(settings.node_timeout.is_some());
-        let deadline = Instant::now() + settings.node_timeout(self.options.ttl) * steps;
+        let budget = settings.node_timeout(self.options.ttl) * steps;
+        let deadline = Instant::now() + budget;
         match self.try_once().await {
             Err(failure) if failure.is_undecided() => {
-                boxed(|| self.retry_undecided(failure, deadline)).await
+                boxed(|| self.retry_undecided(failure, deadline, budget)).await
             }
             result => result,
         }
@@ -99,10 +100,17 @@ impl Acquisition {
     async fn retry_undecided(
         &mut self,
         mut last: ClaimFailure,
-        deadline: Instant,
+        mut deadline: Instant,
+        budget: Duration,
     ) -> Result<Acquired, ClaimFailure> {
         return_to_engine();
+        let mut has_restarted = false;
         for retry in 1..=RETRIES_MAX {
+            // Callers that have waited for the same pause often split the vote, so they get their time again.
+            if !has_restarted && self.allow_for_pause() {
+                self.nodes.wait_out_pause(Some(&self.request.keys)).await;
+                (deadline, has_restarted) = (Instant::now() + budget, true);
+            }
             let slowest = last.outcomes.iter().map(|outcome| outcome.elapsed).max();
             let unit = slowest.unwrap_or_default().clamp(BACKOFF_MIN, BACKOFF_MAX);
             let pause = unit / 2 + self.nodes.env.jitter(unit * 2 * retry);
@@ -115,6 +123,7 @@ impl Acquisition {
                 // The latest vote counts. The callers that split an earlier vote may all lack a majority.
                 Ok(Some(Err(failure))) if failure.is_undecided() => last = failure,
                 Ok(Some(result)) => return result,
+                Err(_) if !has_restarted && self.allow_for_pause() => {}
                 Ok(None) | Err(_) => {
                     // The competing callers have had too few chances to win. Waiters ahead remain a valid cause.
                     if retry <= 2 && last.refusals.waiters_ahead.is_none() {
@@ -150,7 +159,13 @@ impl Acquisition {
     /// Tries one choice of slots after another, because no node can choose them.
     async fn guess_slots(&mut self) -> Result<Acquired, ClaimFailure> {
         let deadline = Instant::now() + self.nodes.env.settings.node_timeout(self.options.ttl);
-        let mut guesses = self.request.keys.total_permits().min(GUESSES_MAX);
+        // The first guesses can be outdated hints.
+        let mut guesses = self
+            .request
+            .keys
+            .total_permits()
+            .saturating_mul(2)
+            .min(GUESSES_MAX);
         loop {
             guesses -= 1;
             match self.attempt(Strategy::Newcomer).await {

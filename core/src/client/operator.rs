@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
-
 use crate::acquire::{break_lock, locks_named};
 use crate::client::Client;
 use crate::config::{BreakOptions, ListOptions, check_name_prefix};
@@ -45,6 +43,7 @@ impl Client {
             calls.run(async move {
                 let listing = async {
                     let nodes = engine.membership.current();
+                    nodes.wait_out_pause(None).await;
                     let readers = engine.dedicated_connections(&nodes)?;
                     list_locks(&nodes, &readers, &prefix, &options).await
                 };
@@ -100,8 +99,7 @@ impl Client {
             Arc::clone(&engine.calls).run(async move {
                 let nodes = engine.membership.current();
                 let freeing = async {
-                    let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
-                    nodes.wait_connected(connected_by).await;
+                    nodes.wait_out_pause(Some(&queued.lock)).await;
                     let is_freed = match &queued.ticket {
                         Some(ticket) => expire_ticket(&nodes, &queued.lock, ticket).await?,
                         None => true,

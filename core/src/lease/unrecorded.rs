@@ -12,9 +12,10 @@ use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
 use crate::config::DEFAULT_CLOSE_TIMEOUT;
+use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::Lease;
 use crate::lease::context::{LeaseContext, clients_of_process};
-use crate::quorum::PendingRecord;
+use crate::quorum::{PendingRecord, Released, no_quorum_message};
 use crate::runtime::{Pending, locked};
 use crate::types::Ttl;
 
@@ -54,21 +55,43 @@ impl Lease {
         is_job.then(|| Instant::now() + self.remaining().min(limit))
     }
 
-    /// Follows an unconfirmed release of a finished job. Warns unless a wait has confirmed the job's record.
-    pub(super) async fn track_record(&self, deadline: Instant) {
-        let Some(spent) = &self.held.ticket else {
-            return;
+    /// Follows the unconfirmed release of a finished job. Warns unless a wait has confirmed the job's record.
+    ///
+    /// Unlike an outage, a denial by the ACL shows that the record is missing. The call then waits for the retries, and
+    /// fails if they do not succeed by `deadline`.
+    pub(super) async fn track_record(&self, released: &Released, deadline: Instant) -> Result<()> {
+        let nodes = self.nodes();
+        let Some(spent) =
+            (self.held.ticket.as_ref()).filter(|_| !released.is_recorded_only(&nodes))
+        else {
+            return Ok(());
         };
         let record = PendingRecord::new(&self.held.keys, spent, deadline);
-        if !self.awaits_record.load(Ordering::Relaxed) {
+        let is_denied = released.is_record_denied(&nodes);
+        if !is_denied && !self.awaits_record.load(Ordering::Relaxed) {
             let mut pending = locked(&self.context.pending_records);
             pending.retain(|earlier| !earlier.is_overdue());
             pending.push(record);
         } else if self.context.wait_for_record(&record).await {
-            return;
+            return Ok(());
         }
         self.context.events.job_not_recorded(&self.held.keys);
+        match is_denied {
+            true => Err(self.annotate(
+                "release",
+                unrecorded_error(nodes.size(), released.unknown_outcomes()),
+            )),
+            false => Ok(()),
+        }
     }
+}
+
+/// Returns the error for a finished job whose record too few nodes have confirmed.
+pub(crate) fn unrecorded_error(node_count: usize, outcomes: &[NodeOutcome]) -> Error {
+    let cause = no_quorum_message("mark the job as done", node_count, outcomes);
+    let message =
+        format!("{cause}. The client keeps trying in the background, but the job may run again");
+    Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes.to_vec())
 }
 
 impl LeaseContext {

@@ -60,7 +60,7 @@ pub(super) fn parse(
     }
 }
 
-fn parse_page(response: Option<RespValue>) -> Result<Reply, Fault> {
+pub(super) fn parse_page(response: Option<RespValue>) -> Result<Reply, Fault> {
     let page = match response {
         Some(RespValue::List(page)) => page,
         Some(RespValue::Error(code, _)) if code == "NOPERM" => return Err(denied()),

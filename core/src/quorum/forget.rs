@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::error::{NodeOutcome, NodeStatus};
 use crate::node::CancelFlag;
-use crate::protocol::{Command, Reply, Request};
+use crate::protocol::{Command, EVICTED_RECORDS, Reply, Request};
 use crate::quorum::failure::retry_on_slow_nodes;
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
@@ -72,7 +72,12 @@ async fn ask_each(
         }
         let mut replies = Vec::new();
         while let Some(response) = round.next().await {
-            replies.extend(response.result.map(|reply| (response.node, reply)));
+            let result = match response.result {
+                // The node has no mark. That it may have evicted one does not matter for a removal.
+                Err(fault) if fault.detail == EVICTED_RECORDS => Ok(Reply::DoneFor(None)),
+                result => result,
+            };
+            replies.extend(result.map(|reply| (response.node, reply)));
         }
         if replies.len() + tolerated >= targets.len() {
             return Ok(replies);

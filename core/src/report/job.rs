@@ -11,10 +11,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::config::RETENTION_MAX;
 use crate::error::words;
 use crate::protocol::{Command, LockView, Reply};
-use crate::quorum::{LockReading, NodeSet, PauseCheck, ask_all};
+use crate::quorum::{LockReading, NodeSet, PauseCheck, Round, ask_all};
 use crate::report::schema::{Kind, Value, field_types};
 use crate::types::{Keys, OwnerToken, Ticket, TicketId};
 
@@ -72,12 +74,21 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
     };
     let once = keys.ticket_mark(&TicketId::once());
     let pause = PauseCheck::start(nodes, keys);
-    let (marks, mut job) = tokio::join!(Copies::read(nodes, keys, once), of_holder);
+    // A server that has evicted the mark still knows when it expires.
+    let evicted = async {
+        let mut all = nodes.all.iter().filter_map(|node| node.capabilities());
+        match all.any(|caps| caps.reads_copies()) {
+            true => Box::pin(done_for(nodes, keys, TicketId::once())).await,
+            false => None,
+        }
+    };
+    let (marks, mut job, evicted) =
+        tokio::join!(Copies::read(nodes, keys, once), of_holder, evicted);
     // A running job stores its pause in advance.
     job.job_pause = pause
         .time_left()
         .filter(|_| job.job_state != Some(JobState::Running));
-    if marks.found.is_empty() {
+    if marks.found.is_empty() && evicted.is_none() {
         return match job.job_state.is_none() && !marks.has_quorum {
             true => JobView::UNKNOWN,
             false => job,
@@ -89,7 +100,7 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
     JobView {
         job_state: Some(JobState::Done),
         job_age: age,
-        job_remaining: left.map(|left| left.min(RETENTION_MAX)),
+        job_remaining: left.or(evicted).map(|left| left.min(RETENTION_MAX)),
         job_pause: None,
     }
 }
@@ -178,4 +189,30 @@ impl Copies {
         let age = |(value, left): &(String, Option<_>)| initial_ttl(value)?.checked_sub((*left)?);
         self.found.iter().filter_map(age).max()
     }
+}
+
+/// Sends `command` to every node. The round waits one node timeout for a majority, and then briefly for the rest.
+pub(super) fn send_to_all(nodes: &NodeSet, command: Command) -> Round<'_> {
+    let settings = &nodes.env.settings;
+    ask_all(nodes, command, settings.node_timeout(settings.ttl))
+}
+
+/// Returns the remaining retention of a completed job. One node's record is enough, as it is for `Once::begin`.
+pub(super) async fn done_for(nodes: &NodeSet, keys: &Keys, mark: TicketId) -> Option<Duration> {
+    nodes
+        .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
+        .await;
+    let command = Command::CheckDone {
+        keys: keys.clone(),
+        mark,
+        owner: None,
+    };
+    let mut round = send_to_all(nodes, command);
+    let mut longest_ms = None;
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::DoneFor(remaining_ms)) = response.result {
+            longest_ms = longest_ms.max(remaining_ms);
+        }
+    }
+    longest_ms.map(|ms| Duration::from_millis(ms).min(RETENTION_MAX))
 }

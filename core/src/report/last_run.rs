@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::HistoryChange;
 use crate::quorum::{DoneCheckFailure, NodeSet, exchange_history, no_quorum_message};
-use crate::report::inspection::{FullInspection, LockState, done_for, inspect, inspect_locks};
+use crate::report::inspection::{FullInspection, LockState, inspect, inspect_locks};
+use crate::report::job::done_for;
 use crate::report::schedule_run::{RunOutcome, ScheduleRun, UnfinishedFiring};
 use crate::types::{InjectedBug, Keys, RunEntry, RunHistory, RunState, TicketId};
 

@@ -6,6 +6,7 @@
 //! their objects from that declaration, and `make api` generates their type declarations from it.
 
 mod events;
+mod eviction;
 mod health;
 mod inspection;
 mod job;
@@ -27,7 +28,7 @@ pub(crate) use events::{EventEmitter, Observer, ScheduleWarning, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
 pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
-pub(crate) use inspection::{inspect, is_locked};
+pub(crate) use inspection::{inspect, inspect_holder, is_locked};
 pub use job::JobState;
 pub(crate) use last_run::{
     history_error, inspect_all, last_run, may_hold_lock, unfinished_firings,

@@ -5,7 +5,6 @@
 //!   node that fails repeatedly. It also emits `Warned` if a new connection shows that a server has restarted.
 //! * [`warn_on_first_connect`] emits `Warned` for missing permissions and unsafe settings, once for each node.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,10 +18,9 @@ use crate::node::{ConnectionState, Degradation, Node, VoteStatus};
 use crate::protocol::{Command, Reply, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::events::{EventEmitter, EventKind};
+use crate::report::eviction::policy_warning;
 use crate::report::server_warnings::Restarts;
-use crate::report::warnings::{
-    Warning, bypassed_sentinel_warning, can_evict, handshake_warnings, sentinel_warnings,
-};
+use crate::report::warnings::{Warning, bypassed_sentinel_warning, handshake_warnings};
 
 /// A node that reconnects within this time is not reported as lost.
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -50,7 +48,7 @@ pub(crate) async fn watch_nodes(
     let _reset = ResetNodeGauges(&events);
     let mut nodes = Arc::clone(&node_lists.borrow_and_update());
     let mut debouncers = vec![Debouncer::default(); nodes.size()];
-    let (mut warned, mut restarts) = (BTreeSet::new(), Restarts::default());
+    let mut restarts = Restarts::default();
     loop {
         let current = Arc::clone(&node_lists.borrow_and_update());
         if !Arc::ptr_eq(&current, &nodes) {
@@ -77,17 +75,6 @@ pub(crate) async fn watch_nodes(
             return;
         }
         restarts.check(&nodes, &events);
-        // A sentinel can be replaced at any time, so `warn_on_first_connect` would miss this warning.
-        for node in &nodes.all {
-            let capabilities = node.capabilities();
-            if capabilities.is_some_and(|capabilities| capabilities.guarded_for_sentinel_acl)
-                && warned.insert(node.address().to_owned())
-            {
-                for warning in sentinel_warnings(&**node) {
-                    events.warned(node.address(), &warning);
-                }
-            }
-        }
         let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
         events.nodes_counted(states.len(), count_voting(&states, timeout));
         let now = Instant::now();
@@ -333,8 +320,8 @@ pub(crate) async fn warn_on_first_connect(
                 }
                 sleep(SETTINGS_CHECK_DELAY).await;
                 if let Some(info) = read_safety_info(&nodes, index).await {
-                    if let Some(policy) = info.eviction.clone().filter(|_| can_evict(&info)) {
-                        events.warned(address, &Warning::Evicts(address.to_owned(), policy));
+                    if let Some(warning) = policy_warning(address, &info, capabilities) {
+                        events.warned(address, &warning);
                     }
                     // Only `health` reports the uncertain form, which also applies to many managed services.
                     let bypassed = bypassed_sentinel_warning(&nodes, index, &info).await;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use crate::config::{ListOptions, ListProgress};
@@ -15,10 +16,16 @@ use crate::node::{CancelFlag, ConnectionState, Mailbox, Node, Responder, Submiss
 use crate::protocol::{Command, Reply, Scan, scan_count};
 use crate::quorum::NodeSet;
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{Keys, Storage, StoredKey, completed_job, completion_pattern, scan_pattern};
+use crate::types::{
+    Keys, Storage, StoredKey, completed_job, completion_pattern, fence_key, scan_pattern,
+    slot_fence_pattern,
+};
 
 /// The number of keys whose values are checked in one round trip.
 const FILTER_BATCH: usize = 256;
+
+/// The number of a shard's slots whose copies of completion records are read concurrently.
+const SLOTS_BATCH: usize = 32;
 
 /// The keys that a scan searches for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -145,7 +152,11 @@ impl Scanner<'_> {
         }
         let (mut keys_scanned, mut results) = (0, Vec::new());
         for server in servers {
-            results.push(self.scan_server(&*server, &mut keys_scanned).await);
+            let mut result = self.scan_server(&*server, &mut keys_scanned).await;
+            if result.is_ok() && self.target == Target::CompletionRecords {
+                result = Box::pin(self.scan_copies(&**node, &*server)).await;
+            }
+            results.push(result);
         }
         locked(&self.found).nodes_reached += usize::from(results.iter().any(Result::is_ok));
         results.into_iter().collect()
@@ -170,11 +181,15 @@ impl Scanner<'_> {
         while let Some(cursor) = next {
             let pattern = self.pattern.clone();
             let page;
-            (page, next) = self.ask(server, Scan::Page { pattern, cursor }).await?;
+            (page, next) = self
+                .ask(server, Command::Scan(Scan::Page { pattern, cursor }))
+                .await?;
             candidates.extend(page.into_iter().filter(|key| self.record(key)));
             if !candidates.is_empty() && (next.is_none() || candidates.len() >= FILTER_BATCH) {
                 let keys = std::mem::take(&mut candidates);
-                let (locks, _) = self.ask(server, Scan::Filter { keys, is_first }).await?;
+                let (locks, _) = self
+                    .ask(server, Command::Scan(Scan::Filter { keys, is_first }))
+                    .await?;
                 is_first = false;
                 let prefix_bytes = self.nodes.env.settings.key_prefix.len();
                 let mut found = locked(&self.found);
@@ -184,6 +199,50 @@ impl Scanner<'_> {
             }
             *keys_scanned += scan_count(&self.pattern);
             self.report_progress(*keys_scanned);
+        }
+        Ok(())
+    }
+
+    /// Finds the completion records of which `server` has only a copy. `server` is `node` or one of its shards.
+    async fn scan_copies(&self, node: &dyn Node, server: &dyn Node) -> Result<(), Fault> {
+        let key_prefix = &self.nodes.env.settings.key_prefix;
+        match server.capabilities() {
+            // A user without these permissions neither writes nor reads copies.
+            Some(caps) if !caps.queue => return Ok(()),
+            Some(caps) if !caps.sharded => {
+                return self.read_copies(node, fence_key(key_prefix)).await;
+            }
+            Some(_) => {}
+            None => {
+                return Err(Fault::refused(
+                    FaultClass::Disconnected,
+                    "the connection has closed",
+                ));
+            }
+        }
+        let (mut next, mut fences) = (Some("0".to_owned()), BTreeSet::new());
+        while let Some(cursor) = next {
+            let pattern = slot_fence_pattern(key_prefix);
+            let step = Command::Scan(Scan::Page { pattern, cursor });
+            let keys;
+            (keys, next) = self.ask(server, step).await?;
+            fences.extend(keys);
+        }
+        // The node routes each read, because a slot can move during the scan.
+        let reads = stream::iter(fences).map(|fence| self.read_copies(node, fence));
+        reads.buffer_unordered(SLOTS_BATCH).try_collect().await
+    }
+
+    /// Records the jobs that have a copy among the fencing counters at the key `fence`.
+    async fn read_copies(&self, node: &dyn Node, fence: String) -> Result<(), Fault> {
+        let (keys, mut next) = (Keys::trial(&fence), Some("0".to_owned()));
+        while let Some(cursor) = next {
+            let keys = keys.clone();
+            let marks;
+            (marks, next) = self.ask(node, Command::ListCopies { keys, cursor }).await?;
+            for mark in marks {
+                self.record(&mark);
+            }
         }
         Ok(())
     }
@@ -239,7 +298,7 @@ impl Scanner<'_> {
     async fn ask(
         &self,
         server: &dyn Node,
-        step: Scan,
+        step: Command,
     ) -> Result<(Vec<String>, Option<String>), Fault> {
         let settings = &self.nodes.env.settings;
         // No lease depends on this call, so a short node timeout does not apply.
@@ -248,7 +307,7 @@ impl Scanner<'_> {
             .max(settings.connect_timeout);
         let mailbox = Mailbox::new();
         server.submit(Submission {
-            command: Command::Scan(step).into(),
+            command: step.into(),
             connect_by: Instant::now() + limit,
             cancelled: CancelFlag::never(),
             responder: Responder::new(0, Arc::clone(&mailbox) as _),

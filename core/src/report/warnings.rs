@@ -12,7 +12,9 @@ use std::time::Duration;
 use crate::config::{NodeAddress, Settings};
 use crate::error::{Fault, FaultClass, words};
 use crate::node::{ALTERNATING_SERVERS, Node, ServerTime, VoteStatus};
-use crate::protocol::{CLOCK_TOLERANCE_MICROS, Capabilities, Command, Reply, ServerInfo};
+use crate::protocol::{
+    CLOCK_TOLERANCE_MICROS, Capabilities, Command, EVICTED_RECORDS, EVICTS_LOCKS, Reply, ServerInfo,
+};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::{Kind, report};
 use crate::types::{Fencing, wake_channel};
@@ -30,7 +32,8 @@ pub enum Warning {
     NotPrimary(String),
     /// The server runs in a mode that cannot store locks. The second value is the mode, such as `sentinel`.
     Mode(String, String),
-    /// The node may evict locks when its memory is full. The second value is its `maxmemory-policy`.
+    /// The node can evict held locks or the records of completed jobs once its memory is full. The second value is its
+    /// `maxmemory-policy`.
     Evicts(String, String),
     /// The node restarted without its data, or is new. The second value is the time until it can vote.
     Guarded(String, Duration),
@@ -50,8 +53,7 @@ pub enum Warning {
     RunUnknown(String),
     /// The address alternates between several writable servers that replicate each other. The node cannot vote.
     ActiveReplicas(String),
-    /// AOF persistence is off, so a restart loses the node's locks. The node then temporarily cannot vote. If
-    /// `restart_guard` is off, a lock can get two holders instead.
+    /// AOF persistence is off, so a restart loses the node's locks. The node then temporarily cannot vote.
     NoPersistence(String),
     /// The node may have replicas, but it grants locks without waiting until the replicas have stored them. A failover
     /// can lose a lock.
@@ -99,6 +101,10 @@ pub enum Warning {
     /// The node has replicas and is managed by Sentinel, but its URL is not a Sentinel URL. A planned failover can give
     /// a lock two holders, even with the restart guard. The flag is false if the ACL denies the check for sentinels.
     SentinelBypassed(String, bool),
+    /// The node is full and evicts recently used keys, such as held locks, so its grants do not count.
+    EvictsLocks(String),
+    /// The node has evicted keys under an `allkeys-*` policy, so it cannot confirm that a run-once job is not done.
+    EvictedRecords(String),
 }
 
 report! {
@@ -119,7 +125,7 @@ impl Warning {
         Warning::SameServer(..) => "same_server",
         Warning::NotPrimary(_) => "not_primary",
         Warning::Mode(..) => "mode",
-        Warning::Evicts(..) => "evicts",
+        Warning::Evicts(..) | Warning::EvictsLocks(_) | Warning::EvictedRecords(_) => "evicts",
         Warning::Guarded(..) => "guarded",
         Warning::FewRights(..) => "few_rights",
         Warning::NoChannels(..) => "no_channels",
@@ -194,12 +200,32 @@ impl fmt::Display for Warning {
                 "{node} runs in {mode} mode and cannot store locks. Use the address of a data server, or a \
                  redis+sentinel:// URL"
             ),
-            Warning::Evicts(node, policy) => write!(
-                f,
-                "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
-                 noeviction in the server's configuration, or in the parameter group or console of a managed service. \
-                 A full server then rejects writes, so if it is also a cache, move the locks to a separate server instead"
-            ),
+            Warning::Evicts(node, policy) => {
+                let (risk, remedy) = match policy.as_str() {
+                    "volatile-lru" | "volatile-lfu" | "volatile-lrm" => (
+                        "the records of completed jobs, and this Redis user may not keep copies of them",
+                        "Grant the ACL permissions listed in docs/operations/connecting.md, or set the policy to \
+                         noeviction",
+                    ),
+                    "allkeys-lru" | "allkeys-lfu" | "allkeys-lrm" => (
+                        "the records of completed jobs. By default, run-once jobs fail after its first eviction",
+                        "Set the policy to volatile-lru or noeviction",
+                    ),
+                    _ => (
+                        "held locks. By default, no lock can be acquired while it evicts",
+                        "Set the policy to volatile-lru or noeviction",
+                    ),
+                };
+                write!(
+                    f,
+                    "{node} has maxmemory-policy {policy} and may evict {risk}. {remedy} in the server's \
+                     configuration, or in the parameter group or console of a managed service"
+                )
+            }
+            Warning::EvictsLocks(node) => write!(f, "{node} cannot grant locks: {EVICTS_LOCKS}"),
+            Warning::EvictedRecords(node) => {
+                write!(f, "{node} cannot start run-once jobs: {EVICTED_RECORDS}")
+            }
             Warning::LowMemory(node, percent) => write!(
                 f,
                 "{node} has used {percent}% of its maxmemory. A full server rejects new locks or evicts held locks. \
@@ -207,7 +233,7 @@ impl fmt::Display for Warning {
             ),
             Warning::Guarded(node, remaining) => write!(
                 f,
-                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. If no lock from \
+                "{node} may have lost locks in a restart or failover, or is new, and cannot vote for another {:.1} s. If no lock from \
                  before the restart can still be held, you can end the wait with `quorlock admit`",
                 remaining.as_secs_f64()
             ),
@@ -245,19 +271,16 @@ impl fmt::Display for Warning {
             Warning::ActiveReplicas(node) => write!(f, "{node} cannot vote: {ALTERNATING_SERVERS}"),
             Warning::NoPersistence(node) => write!(
                 f,
-                "{node} has AOF persistence off, so a restart loses its locks and its records of completed jobs. The \
-                 node then cannot vote until those locks have expired. If restart_guard is off (the default for 1 or 2 \
-                 nodes), a lock can get two holders instead. Set appendonly yes and appendfsync always, or choose a \
+                "{node} has AOF persistence off, so a restart loses its records of completed jobs and the locks of \
+                 queued jobs, and pauses its locking. Set appendonly yes and appendfsync always, or choose a \
                  managed plan that persists every write. Turn AOF on while the server is running, because a restart \
                  that turns it on discards the existing data. Every write then waits for the disk"
             ),
             Warning::WeakVote(node) => write!(
                 f,
-                "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
+                "{node} votes without waiting for replicas, so a failover can lose the latest records of completed jobs. \
                  If each primary has two or more replicas, add ?min_replicas=1 to the URL. With one replica, do not: \
-                 a failover leaves no replica, so held locks expire. Keep restart_guard on instead (it is off by \
-                 default for 1 or 2 nodes), turn assume_fresh off, and use the same ttl in every client. After a \
-                 failover and at its first use, the node then cannot vote for the maximum TTL in use"
+                 a failover leaves no replica, so held locks expire"
             ),
             Warning::SlowFailover(node, setting, value, ttl_needed) => write!(
                 f,
@@ -320,9 +343,7 @@ impl fmt::Display for Warning {
             Warning::SentinelAcl(node) => write!(
                 f,
                 "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
-                 holders. Allow +sentinel|master for the sentinel user, or turn restart_guard on and assume_fresh off, \
-                 with the same ttl in every client. These options pause locking for one TTL after a failover and at \
-                 the first use"
+                 holders. Allow +sentinel|master for the sentinel user, or leave restart_guard on"
             ),
             Warning::SentinelBypassed(node, true) => write!(
                 f,
@@ -367,10 +388,18 @@ impl fmt::Display for Warning {
 /// The percentage of `maxmemory` at which `health` starts to warn.
 const LOW_MEMORY_PERCENT: u64 = 80;
 
-/// Returns a warning if the server is close to its `maxmemory`.
+/// Returns true if the server is close to its `maxmemory`.
+pub(super) fn is_memory_low(info: &ServerInfo) -> bool {
+    info.memory_percent >= Some(LOW_MEMORY_PERCENT)
+}
+
+/// Returns a warning if the server is close to its `maxmemory`, unless it is a cache, which is normally full.
 pub(super) fn memory_warning(node: &str, info: &ServerInfo) -> Option<Warning> {
-    let percent = info.memory_percent?;
-    (percent >= LOW_MEMORY_PERCENT).then(|| Warning::LowMemory(node.to_owned(), percent))
+    let (percent, is_cache) = (
+        info.memory_percent?,
+        info.evicted_keys > Some(0) && info.finds_old_keys(),
+    );
+    (is_memory_low(info) && !is_cache).then(|| Warning::LowMemory(node.to_owned(), percent))
 }
 
 /// Returns a warning if the server's `time` certainly differs too much from the client's Unix time `wall_micros`.
@@ -493,32 +522,9 @@ pub(super) fn handshake_warnings(
     warnings
 }
 
-/// Returns true if the server may evict keys. A server with `maxmemory 0` never does, whatever its policy.
-pub(super) fn can_evict(info: &ServerInfo) -> bool {
-    let policy = info.eviction.as_deref();
-    policy.is_some_and(|policy| policy != "noeviction") && info.memory_max != Some(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_server_evicts_only_if_its_memory_has_a_limit() {
-        let info = |policy: &str, memory_max| ServerInfo {
-            eviction: Some(policy.to_owned()),
-            memory_max,
-            ..ServerInfo::default()
-        };
-        assert!(can_evict(&info("volatile-lru", Some(1 << 20))));
-        assert!(
-            can_evict(&info("allkeys-lfu", None)),
-            "the limit may be hidden"
-        );
-        assert!(!can_evict(&info("volatile-lru", Some(0))));
-        assert!(!can_evict(&info("noeviction", Some(1 << 20))));
-        assert!(!can_evict(&ServerInfo::default()));
-    }
 
     #[test]
     fn missing_permissions_are_reported_with_the_rule_that_grants_them() {

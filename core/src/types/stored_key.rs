@@ -104,6 +104,11 @@ pub fn completion_pattern(key_prefix: &str, name_prefix: &str) -> String {
     format!("{key_prefix}{RESERVED_PREFIX}?{key_prefix}{name_prefix}*{COMPLETION_RECORD}")
 }
 
+/// Returns a `SCAN` pattern for the keys of a cluster's fencing counters, of which each slot has one.
+pub fn slot_fence_pattern(key_prefix: &str) -> String {
+    format!("{}:{{*}}", escape(&super::fence_key(key_prefix)))
+}
+
 /// Returns the name of the run-once job whose completion record is `key`, or `None` for any other key.
 pub fn completed_job<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
     let companion = key.strip_prefix(prefix)?.strip_prefix(RESERVED_PREFIX)?;

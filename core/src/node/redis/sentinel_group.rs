@@ -108,21 +108,11 @@ impl Member {
     }
 }
 
-/// Whether the client can watch the running sentinels that its URL omits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Coverage {
-    Complete,
-    /// The first connection to such a sentinel is in progress.
-    Pending,
-    /// Such a sentinel cannot be discovered, or has never been reachable.
-    Partial,
-}
-
 /// All addresses that the client watches for one node.
 pub(super) struct Group<'a>(pub(super) Vec<&'a Member>);
 
 impl Group<'_> {
-    fn responding(&self) -> impl Iterator<Item = &&Member> {
+    pub(super) fn responding(&self) -> impl Iterator<Item = &&Member> {
         self.0.iter().filter(|one| one.responds == Some(true))
     }
 
@@ -226,39 +216,6 @@ impl Group<'_> {
             false => self.size().saturating_sub(self.count(|_| true)),
         }
     }
-
-    /// Returns `None` if no sentinel responds.
-    pub(super) fn coverage(&self) -> Option<Coverage> {
-        let running = |one: &&Member| {
-            1 + one
-                .peers
-                .iter()
-                .flatten()
-                .filter(|peer| peer.is_running)
-                .count()
-        };
-        let running = self.responding().map(running).max()?;
-        if self.undiscoverable() > 0 {
-            return Some(Coverage::Partial);
-        }
-        // Behind NAT, a URL can list every sentinel although the announced addresses are unreachable.
-        if self.count(|one| one.is_listed) >= running {
-            return Some(Coverage::Complete);
-        }
-        let of_peer = |peer: &Peer| {
-            let members = self.0.iter().filter(|one| one.leads_to(peer));
-            let each = members.map(|one| match one.responds {
-                _ if one.has_ever_responded => Coverage::Complete,
-                None => Coverage::Pending,
-                Some(_) => Coverage::Partial,
-            });
-            each.min().unwrap_or(Coverage::Partial)
-        };
-        self.peers()
-            .filter(|peer| peer.is_running)
-            .map(of_peer)
-            .max()
-    }
 }
 
 #[cfg(test)]
@@ -284,30 +241,6 @@ mod tests {
             has_ever_responded: true,
             peers: Some(peers.to_vec()),
             ..Member::new(peer(port, true).at, None)
-        }
-    }
-
-    #[test]
-    fn only_a_running_sentinel_that_was_never_reached_makes_coverage_partial() {
-        for (is_running, responds, has_ever_responded, expected) in [
-            (true, None, false, Coverage::Pending),
-            (true, Some(false), false, Coverage::Partial),
-            (true, Some(false), true, Coverage::Complete),
-            (false, None, false, Coverage::Complete),
-            (false, Some(false), false, Coverage::Complete),
-        ] {
-            let first = listed(BALANCER, &[peer(2, is_running)]);
-            let found = Group(vec![&first]).next_to_watch().expect("sentinel 2");
-            let second = Member {
-                responds,
-                has_ever_responded,
-                ..found
-            };
-            assert_eq!(
-                Group(vec![&first, &second]).coverage(),
-                Some(expected),
-                "{second:?}"
-            );
         }
     }
 
