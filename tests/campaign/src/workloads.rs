@@ -23,7 +23,7 @@ pub enum Workload {
     Order,
     /// A planned Sentinel failover creates no second holder
     Failover,
-    /// Running work keeps its lock through a short crash of its only, guarded server
+    /// Running work keeps its lock through a restart or failover of its only server
     Restart,
     /// Breaking a lock creates no second holder
     Break,

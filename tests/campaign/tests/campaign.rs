@@ -76,6 +76,21 @@ fn failover_detects_stale_primary() {
 
 #[test]
 #[ignore = "long: fault campaign"]
+fn default_clients_of_one_server_never_overlap() {
+    run("restart --seconds 1 --seed 2", 0);
+}
+
+#[test]
+#[ignore = "long: fault campaign"]
+fn restart_detects_two_holders_without_the_guard() {
+    assert_detects(
+        "restart --seconds 1 --seed 2 --plant unguarded",
+        "has two holders",
+    );
+}
+
+#[test]
+#[ignore = "long: fault campaign"]
 fn restart_detects_overlapping_work_without_write_back() {
     assert_detects(
         "restart --seconds 1 --seed 1 --plant unrestored",

@@ -1,6 +1,9 @@
 //! Fixed sequences of calls and faults, for situations that random seeds rarely reach. The ordinary oracles watch
 //! them. A script panics if its situation does not occur.
 
+mod records;
+mod short_pause;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +22,7 @@ use crate::run::leftover;
 use crate::scenario::{PublishScenario, Workload};
 use crate::sockets::url;
 use crate::user::{Stage, User};
+pub use short_pause::PauseCase;
 
 /// The clients that receive a job, in order. An odd client renews its lease in `complete`.
 const FIRST: usize = 1;
@@ -54,6 +58,12 @@ pub enum Script {
     FailedWriteBack,
     /// A server is added while another server is guarded, and loses its data before the two can be compared.
     AddedServerLosesData,
+    /// The only server loses a held lock, and a new client then asks for that lock.
+    ShortPause(PauseCase),
+    /// One of the two servers with a completion record loses it, and the other server is unreachable.
+    LostRecord,
+    /// A run-once job ends while the ACL denies scripts. The operator then repairs the ACL.
+    DeniedScripts,
     /// A lease with a TTL of 1.2 s needs a slow server, because a fast server lacks its key and cannot store it.
     SlowServer {
         /// The slow server's response time.
@@ -89,6 +99,9 @@ impl Script {
             (Script::BreakDuringSend, Workload::Publishing(scenario)) => {
                 break_during_send(stage, scenario).await;
             }
+            (Script::ShortPause(case), _) => case.play(stage).await,
+            (Script::LostRecord, _) => records::ask_paused_server(stage).await,
+            (Script::DeniedScripts, _) => records::complete_without_scripts(stage).await,
             (Script::FailedWriteBack, _) => release_after_failed_write_back(stage).await,
             (Script::AddedServerLosesData, _) => wipe_added_server(stage).await,
             (

@@ -19,6 +19,7 @@ pub struct Process {
 struct Inner {
     frozen: bool,
     dead: bool,
+    is_unstarted: bool,
     since_micros: u64,
     frozen_micros: u64,
     until_micros: u64,
@@ -52,6 +53,17 @@ impl Process {
         inner.until_micros = inner.until_micros.max(until_micros);
     }
 
+    /// Keeps the process from running until [`Process::thaw_now`] starts it.
+    pub fn delay_start(&self) {
+        self.freeze(u64::MAX);
+        self.lock().is_unstarted = true;
+    }
+
+    /// Returns true if the process has yet to start.
+    pub fn is_unstarted(&self) -> bool {
+        self.lock().is_unstarted
+    }
+
     /// Stops the process permanently.
     pub fn kill(&self) {
         self.freeze(u64::MAX);
@@ -66,7 +78,7 @@ impl Process {
             if !inner.frozen || inner.dead || inner.until_micros > now_micros {
                 return false;
             }
-            inner.frozen = false;
+            (inner.frozen, inner.is_unstarted) = (false, false);
             inner.frozen_micros += now - inner.since_micros;
             std::mem::take(&mut inner.parked)
         };
@@ -123,7 +135,8 @@ impl Process {
             inner.frozen = true;
             inner.until_micros = u64::MAX;
         }
-        let stopped = inner.frozen && (inner.spins || now > inner.since_micros);
+        let stopped =
+            inner.frozen && (inner.spins || inner.is_unstarted || now > inner.since_micros);
         if stopped {
             inner.parked.push(waker.clone());
         }

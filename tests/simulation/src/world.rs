@@ -147,6 +147,7 @@ impl World {
                     .or(net.sockets.violation.take());
                 self.judge().observe_fencing(now, &net);
                 self.judge().lost_marks.append(&mut net.lost_marks);
+                self.judge().misses.0.append(&mut net.short_pauses.misses);
                 for write in net.record_writes.drain(..) {
                     self.judge().record_written(write);
                 }
@@ -187,9 +188,10 @@ impl World {
         }
     }
 
-    /// Stops the run if an oracle has reported a violation.
+    /// Stops the run if an oracle has reported a violation, or if the run has reached a limit of the guarantees.
     pub(crate) fn stop_if_violated(&self) {
-        if self.judge().violation.is_some() {
+        let judge = self.judge();
+        if judge.violation.is_some() || judge.is_beyond_limits {
             self.stopped.notify_one();
         }
     }

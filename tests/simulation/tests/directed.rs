@@ -2,7 +2,7 @@
 
 use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::counts::{Count, Counts};
-use quorlock_simulation::directed::Script;
+use quorlock_simulation::directed::{PauseCase, Script};
 use quorlock_simulation::plan::Order;
 use quorlock_simulation::scenario::Scenario;
 use quorlock_simulation::{Oracle, Outcome, run};
@@ -136,6 +136,71 @@ fn release_must_reach_a_server_that_missed_a_write_back() {
 #[test]
 fn waiter_may_wait_until_an_added_server_can_be_compared() {
     assert_eq!(accepted(Script::AddedServerLosesData).of(Count::Wiped), 2);
+}
+
+#[test]
+fn each_step_of_the_short_pause_prevents_a_second_holder() {
+    for (case, bug) in [
+        (PauseCase::OldSnapshot, InjectedBug::OldSnapshotTrusted),
+        (PauseCase::Witness, InjectedBug::WitnessIgnored),
+        (PauseCase::PromotedReplica, InjectedBug::PromotionIgnored),
+        (PauseCase::ReturnedRun, InjectedBug::ReturnedRunIgnored),
+        (PauseCase::Outage, InjectedBug::NoGrace),
+        (PauseCase::Outage, InjectedBug::HolderBacksOff),
+        (PauseCase::RareRenewals, InjectedBug::WriteBackAwaitsRenewal),
+        (PauseCase::EarlierOwner, InjectedBug::WriteBackNotChecked),
+        (PauseCase::EarlierExpiry, InjectedBug::WriteBackNotChecked),
+        (PauseCase::MovedConnection, InjectedBug::WitnessIgnored),
+        (PauseCase::HiddenFailover, InjectedBug::HolderNeverPings),
+        (PauseCase::StrictNewcomer, InjectedBug::EarlyOpeningAccepted),
+    ] {
+        println!("{case:?} with {bug:?}");
+        let script = Script::ShortPause(case);
+        assert_eq!(accepted(script).of(Count::BeyondLimits), 0);
+        reported(script, Some(bug), Oracle::Exclusion, "both hold it");
+    }
+}
+
+#[test]
+fn holder_that_misses_the_short_pause_may_have_a_second_holder() {
+    for case in [PauseCase::NoWitness, PauseCase::AbsentHolder] {
+        let script = Script::ShortPause(case);
+        assert_eq!(accepted(script).of(Count::BeyondLimits), 1, "{case:?}");
+        // A wait that is shorter than the rule requires is never excused.
+        let bug = match case {
+            PauseCase::NoWitness => InjectedBug::NoGrace,
+            _ => InjectedBug::WitnessIgnored,
+        };
+        reported(script, Some(bug), Oracle::Exclusion, "both hold it");
+    }
+}
+
+#[test]
+fn paused_server_must_not_count_for_not_done() {
+    accepted(Script::LostRecord);
+    let bug = Some(InjectedBug::PausedNotDoneCounts);
+    reported(
+        Script::LostRecord,
+        bug,
+        Oracle::Once,
+        "reported as not done",
+    );
+}
+
+#[test]
+fn job_is_recorded_while_scripts_are_denied_and_the_client_recovers() {
+    // The seed selects the server's version.
+    let completions = (0..8).map(|seed| {
+        let outcome = run(&Order {
+            seed,
+            scenario: Scenario::directed(Script::DeniedScripts),
+            bug: None,
+            verbose: false,
+        });
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        outcome.counts.of(Count::JobCompleted)
+    });
+    assert_eq!(completions.sum::<u64>(), 8);
 }
 
 /// A twelfth of the TTL in `Script::SlowServer`.

@@ -48,6 +48,7 @@ fn no_oracle_reports_a_violation_in_the_engine() {
     for (name, scenario) in Scenario::all() {
         if ["calm-schedules", "broken-tickets", "calm-backlog"].contains(&name)
             || name.starts_with("restarting-")
+            || name.starts_with("default-")
             || name.starts_with("full-")
             || name.ends_with("fatal-jobs")
             || name == "kept-backlog"
@@ -63,9 +64,10 @@ fn no_oracle_reports_a_violation_in_the_engine() {
         }
     }
     if seeds() >= 500 {
+        // The directed tests reach the limits of the short pause.
         for (count, name) in Count::ALL
             .iter()
-            .filter(|(count, _)| !count.is_socket_only())
+            .filter(|(count, _)| !count.is_socket_only() && *count != Count::BeyondLimits)
         {
             assert!(counts.of(*count) > 0, "no {name} in all runs");
         }
@@ -98,7 +100,10 @@ fn single_node_setups_get_a_third_of_the_seeds() {
         assert!(counts.values().sum::<u64>() >= 3333, "{counts:?}");
         assert_eq!(counts.len(), setups, "{counts:?}");
         assert!(
-            counts.values().all(|seeds| *seeds >= seeds_min),
+            // The guard is off only in runs without data loss.
+            counts
+                .iter()
+                .all(|((_, is_on), seeds)| *seeds >= seeds_min / if *is_on { 1 } else { 2 }),
             "{counts:?}"
         );
     }
@@ -241,6 +246,21 @@ fn regression_seeds_from_longer_campaigns_pass() {
         (98_202_109, Scenario::kept_fatal_jobs()),
         // A full cluster must accept the probe that compares a new address with an old one.
         (100_000_515, Scenario::over_sockets_of_seed(100_000_515)),
+        // A paused shard's slots move, so that it uses another marker.
+        (400_345, Scenario::over_sockets_of_seed(400_345)),
+        // A call meets a pause on a connection that a proxy has moved.
+        (226, Scenario::default_proxies().over_sockets()),
+        // One of two nodes has lost a ticket, and the other node is still paused.
+        (300, Scenario::default_short_losses()),
+        // A check of a job's record waits for a hung node while a guarded node starts to vote.
+        (126_000_436, Scenario::of_seed(126_000_436)),
+        // No node keeps a queue, so callers guess a semaphore's free slots.
+        (126_010_949, Scenario::of_seed(126_010_949)),
+        (126_014_884, Scenario::of_seed(126_014_884)),
+        // Calls without a wait split the vote after the grace.
+        (125_001_921, Scenario::of_seed(125_001_921)),
+        // A client closes while its call waits out a pause.
+        (125_004_017, Scenario::of_seed(125_004_017)),
         // The caller of an earlier firing is slow after a crash.
         (7_227_040, Scenario::interrupted_schedules()),
     ];
@@ -281,7 +301,7 @@ fn candidate_beyond_waiters_max_stops_when_its_client_closes() {
             seed,
             // A total loss would alter the run.
             scenario: Scenario {
-                loses_all_markers: false,
+                strict_clients: 0,
                 short_ttl: Scenario::random(seed).short_ttl,
                 ..Scenario::of_seed(seed)
             },

@@ -1,6 +1,6 @@
 //! Checks that a planned `SENTINEL FAILOVER` never gives a lock two holders.
 //!
-//! Clients with default options, and clients with the restart guard on, contend for locks on one Sentinel group. Some
+//! Clients with default options, and clients with the restart guard off, contend for locks on one Sentinel group. Some
 //! were connected before the failover. The others connect again and again, so they find the new primary first.
 
 use std::cell::Cell;
@@ -19,18 +19,17 @@ use crate::report::Report;
 
 /// Longer than any step takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The TTL of the clients with the restart guard. A new primary has no vote for this long.
-const GUARDED_TTL: Duration = Duration::from_secs(2);
 /// How many new clients must get the lock from the new primary before a failover counts as checked.
 const NEW_HOLDERS: u64 = 3;
 
 pub fn run(options: &Options, report: &Report) {
     let group = Group::start();
     let mut rng = Rng::new(options.seed);
-    let fleets = [("default options", false), ("restart guard", true)].map(|(case, is_guarded)| {
-        report.require(case);
-        Fleet::new(case, is_guarded)
-    });
+    let fleets =
+        [("default options", true), ("the restart guard off", false)].map(|(case, is_guarded)| {
+            report.require(case);
+            Fleet::new(case, is_guarded)
+        });
     let old_url = match options.plants(Bug::StalePrimary) {
         true => group.servers[0].url(),
         false => group.url(),
@@ -137,9 +136,10 @@ impl Fleet {
 
     fn connect(&self, url: &str) -> Client {
         let mut builder = Client::builder();
-        if self.is_guarded {
-            builder = builder.key_prefix("guarded:").ttl(GUARDED_TTL);
-            builder = builder.restart_guard(RestartGuard::On);
+        if !self.is_guarded {
+            builder = builder
+                .key_prefix("unguarded:")
+                .restart_guard(RestartGuard::Off);
         }
         builder.connect([url]).expect("a valid URL").into()
     }

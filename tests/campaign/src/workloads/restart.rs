@@ -1,4 +1,4 @@
-//! Checks that running work keeps its lock if its only server crashes, with the restart guard on.
+//! Checks that running work keeps its lock if its only server crashes or fails over. All clients have default options.
 //!
 //! In each trial, a holder starts one job for each lock type, and the server crashes. The jobs never check their locks.
 //! They run until the server votes again and has granted or denied each lock to each rival. A rival that acquires a
@@ -12,7 +12,9 @@ use quorlock::blocking::{Client, Guard};
 use quorlock::testing::types::InjectedBug;
 use quorlock::{ErrorKind, RestartGuard};
 use quorlock_server_tests::Worker;
-use quorlock_test_support::{PauseWatcher, Rng, Server, ServerKind};
+use quorlock_test_support::{
+    PauseWatcher, Proxy, Rng, Server, ServerKind, ServerOptions, eventually,
+};
 
 use crate::checks::{Checked, ensure};
 use crate::cluster::{TIMEOUT, wait_until_connected};
@@ -21,8 +23,8 @@ use crate::lock_type::{LockType, READ, UPGRADEABLE, WRITE};
 use crate::options::{Bug, Options};
 use crate::report::{Report, has_failed};
 
-/// A short outage can leave only a third of the TTL, which must cover a reconnect backoff of 1 s and a renewal's retry.
-const TTL_MS: u64 = 6000;
+/// The default TTL.
+const TTL_MS: u64 = 10_000;
 const TTL: Duration = Duration::from_millis(TTL_MS);
 const SHORT_MS: Range<u64> = 0..TTL_MS / 3;
 const LONG_MS: Range<u64> = TTL_MS / 3..TTL_MS;
@@ -47,22 +49,25 @@ const JOBS: [(&str, LockType, LockType); 8] = [
     ("write", WRITE, READ),
 ];
 
-/// The data with which the server restarts.
+/// The data with which the server comes back.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Data {
     Empty,
     /// A snapshot that has the restart marker, but none of the trial's locks.
     OldSnapshot,
+    /// The same data on a replica, which takes over the server's address.
+    LaggingReplica,
 }
 
 impl Data {
     fn case(self, is_short: bool) -> String {
         let data = match self {
-            Data::Empty => "no data",
-            Data::OldSnapshot => "an old snapshot",
+            Data::Empty => "restart with no data",
+            Data::OldSnapshot => "restart with an old snapshot",
+            Data::LaggingReplica => "failover to a lagging replica",
         };
         let outage = if is_short { "short" } else { "long" };
-        format!("{outage} outage, restart with {data}")
+        format!("{outage} outage, {data}")
     }
 }
 
@@ -74,7 +79,7 @@ pub fn run(options: &Options, report: &Report) {
     let mut rng = Rng::new(options.seed);
     // A trial takes longer than the TTL, so the cases run concurrently, each on a separate server.
     scope(|scope| {
-        for data in [Data::Empty, Data::OldSnapshot] {
+        for data in [Data::Empty, Data::OldSnapshot, Data::LaggingReplica] {
             for is_short in [true, false] {
                 report.require(data.case(is_short));
                 let rng = rng.fork();
@@ -96,6 +101,9 @@ fn run_in_child_process(options: &Options) -> Checked {
     if options.plants(Bug::Unrestored) {
         arguments.push("--plant=unrestored".to_owned());
     }
+    if options.plants(Bug::Unguarded) {
+        arguments.push("--plant=unguarded".to_owned());
+    }
     let program = std::env::current_exe().expect("the campaign's path");
     let mut child = Worker::start(program, &arguments);
     while child.exit_status().is_none() {
@@ -111,17 +119,26 @@ fn run_in_child_process(options: &Options) -> Checked {
 }
 
 fn repeat(options: &Options, report: &Report, data: Data, is_short: bool, mut rng: Rng) -> Checked {
-    let server = Server::start(ServerKind::Valkey);
-    // This client marks the new server as usable, which saves the other clients a wait of one TTL.
-    wait_until_connected(&connect(&server, true).into());
-    let mut holder = connect(&server, false);
+    let server = server_options().start().expect("starts");
+    let proxy = (data == Data::LaggingReplica).then(|| Proxy::start(server.addr()));
+    let url = proxy.as_ref().map_or_else(|| server.url(), Proxy::url);
+    let connect = || {
+        let mut builder = Client::builder();
+        if options.plants(Bug::Unguarded) {
+            builder = builder.restart_guard(RestartGuard::Off);
+        }
+        builder.connect([&url]).expect("a valid URL")
+    };
+    let mut holder = connect();
     if options.plants(Bug::Unrestored) {
         holder = engine_bug::client_with(InjectedBug::GuardedKeyNotRestored, &holder);
     }
-    let deployment = Deployment {
+    let mut deployment = Deployment {
         holder: holder.into(),
-        rival: connect(&server, false).into(),
+        rival: connect().into(),
+        connect: &connect,
         server,
+        proxy,
         data,
     };
     let (end, mut number) = (options.end_from_now(), 0);
@@ -136,19 +153,19 @@ fn repeat(options: &Options, report: &Report, data: Data, is_short: bool, mut rn
     Ok(())
 }
 
-fn connect(server: &Server, assume_fresh: bool) -> quorlock::Client {
-    let builder = Client::builder()
-        .ttl(TTL)
-        .restart_guard(RestartGuard::On)
-        .assume_fresh(assume_fresh);
-    builder.connect([server.url()]).expect("a valid URL")
+fn server_options() -> ServerOptions {
+    ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0")
 }
 
 /// One server and its long-running clients.
-struct Deployment {
+struct Deployment<'a> {
     holder: Client,
     rival: Client,
+    /// Creates another client.
+    connect: &'a dyn Fn() -> quorlock::Client,
     server: Server,
+    /// The address that a failover moves to the replica.
+    proxy: Option<Proxy>,
     data: Data,
 }
 
@@ -158,19 +175,26 @@ struct Job {
     rival_type: LockType,
 }
 
-impl Deployment {
-    fn trial(&self, report: &Report, number: u64, uptime: Duration, downtime: Duration) -> Checked {
+impl Deployment<'_> {
+    fn trial(
+        &mut self,
+        report: &Report,
+        number: u64,
+        uptime: Duration,
+        downtime: Duration,
+    ) -> Checked {
         wait_until_connected(&self.holder);
         if self.data == Data::OldSnapshot {
             self.server.expect_ok(&["SAVE"]);
         }
+        let replica = (self.data == Data::LaggingReplica).then(|| self.detached_replica());
         let pauses = PauseWatcher::start();
         let jobs = self.start_jobs(number);
         let jobs = jobs.map_err(|error| format!("a job did not start: {error}"))?;
         sleep(uptime);
-        let outage = self.crash(downtime);
+        let outage = self.crash(downtime, replica);
         report.fault("crash", &format!("outage of {outage:.1?}"));
-        let newcomer = connect(&self.server, false).into();
+        let newcomer = (self.connect)().into();
         let overlapped = contend(&jobs, [&self.rival, &newcomer])?;
         let lost = jobs.iter().filter(|job| !job.guard.is_held());
         let lost: Vec<&str> = lost.map(|job| job.name.as_str()).collect();
@@ -219,14 +243,33 @@ impl Deployment {
         Ok(jobs)
     }
 
-    /// Kills the server, and restarts it after `downtime`. Returns the time until it accepted commands again.
-    fn crash(&self, downtime: Duration) -> Duration {
+    /// Returns a promoted replica that has the server's current data, and receives no later write.
+    fn detached_replica(&self) -> Server {
+        let replica = server_options()
+            .replica_of(&self.server)
+            .start()
+            .expect("starts");
+        eventually(TIMEOUT, "the replica is synchronized", || {
+            let info = replica.try_command(&["INFO", "replication"]).ok();
+            info.and_then(|info| info.text())
+                .is_some_and(|info| info.contains("master_link_status:up"))
+        });
+        replica.expect_ok(&["REPLICAOF", "NO", "ONE"]);
+        replica
+    }
+
+    /// Kills the server. After `downtime`, restarts it or switches to `replica`. Returns the length of the outage.
+    fn crash(&mut self, downtime: Duration, replica: Option<Server>) -> Duration {
         let started = Instant::now();
         self.server.kill();
         sleep(downtime);
-        match self.data {
-            Data::Empty => self.server.restart_empty(),
-            Data::OldSnapshot => self.server.restart(),
+        match replica.zip(self.proxy.as_ref()) {
+            Some((replica, proxy)) => {
+                proxy.redirect(replica.addr());
+                self.server = replica;
+            }
+            None if self.data == Data::Empty => self.server.restart_empty(),
+            None => self.server.restart(),
         }
         started.elapsed()
     }

@@ -70,16 +70,19 @@ impl Judge {
             };
             let mut others = self.holders.iter().filter(|_| !lost.is_held());
             let other = others.find(conflicts)?;
-            Some(format!(
+            let is_at_limit = self.misses.explain(now, &self.causes.plan, lost.client, other.client);
+            Some((is_at_limit, format!(
                 "client {} holds a lock {} µs before the deadline of client {}, which lost the lock but has not \
                  released it",
                 other.client,
                 promise.until - now,
                 lost.client
-            ))
+            )))
         });
-        if let Some(what) = objection {
-            self.report_violation(now, Oracle::Deadline, what);
+        match objection {
+            Some((true, _)) => self.end_at_limit(now),
+            Some((false, what)) => self.report_violation(now, Oracle::Deadline, what),
+            None => {}
         }
     }
 
@@ -95,6 +98,9 @@ impl Judge {
         let mut holders = self.holders.iter();
         let survivor = holders.find(|holder| before.contains(&holder.number) && holder.is_held());
         if let Some(client) = survivor.map(|holder| holder.client) {
+            if self.misses.explain(now, &self.causes.plan, client, client) {
+                return self.end_at_limit(now);
+            }
             let what = format!("{name}: client {client} still holds the lock after it was broken");
             self.report_violation(now, Oracle::Break, what);
         }

@@ -142,6 +142,8 @@ pub(crate) enum Answer {
     Adopted,
     Spent,
     Unavailable,
+    /// No quorum, because an ACL that has changed during the run denies a command.
+    Denied,
     /// A success, a cancellation or another error.
     Other,
 }
@@ -332,6 +334,17 @@ impl Judge {
             ),
             Answer::Spent if !ticket.is_some_and(|ticket| self.was_ticket_adopted(ticket)) => {
                 (Oracle::Refusal, "skips a ticket that no worker has adopted")
+            }
+            // Such a call fails without waiting.
+            Answer::Denied
+                if truth.is_some_and(|truth| {
+                    truth.healed[request.client] + micros(plan.recovery()) < request.began
+                }) =>
+            {
+                (
+                    Oracle::Progress,
+                    "is denied although the ACL has been repaired",
+                )
             }
             Answer::Unavailable if plan.scenario.waiters_max.is_some() => return,
             Answer::Unavailable if is_early && !request.demand.may_fail_early => {

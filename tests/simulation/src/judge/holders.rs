@@ -168,6 +168,11 @@ impl Judge {
     pub(crate) fn check_holders(&mut self, now: u64) {
         let mut objections = Vec::new();
         let mut holding: Vec<Vec<(usize, Option<Mode>)>> = vec![Vec::new(); self.resources.len()];
+        let (misses, plan, mut is_at_limit) = (&self.misses, &self.causes.plan, false);
+        let mut overlap = |one, other| {
+            is_at_limit |=
+                misses.explain(now, plan, one, other) || misses.explain(now, plan, other, one);
+        };
         let processes = &self.processes;
         let resources = &self.resources;
         self.holders.retain_mut(|holder| {
@@ -190,6 +195,7 @@ impl Judge {
                 for &(resource, _) in &holder.resources {
                     let there = &mut holding[resource];
                     if let Some((other, how)) = there.iter().find(|(_, other)| !may(*other)) {
+                        overlap(*other, client);
                         let name = name(resource);
                         let what = format!(
                             "{name}: clients {other} and {client} both hold it ({how:?}, {mode:?})"
@@ -226,6 +232,7 @@ impl Judge {
                     .map(|(holder, _)| *holder)
                     .filter(|holder| holder != client));
                 if let Some(other) = other {
+                    overlap(other, *client);
                     let name = &resources[*resource].name;
                     let what = format!("{name}: client {client} leads and so does client {other}");
                     objections.push((Oracle::Exclusion, what));
@@ -233,6 +240,9 @@ impl Judge {
             }
             true
         });
+        if is_at_limit {
+            self.end_at_limit(now);
+        }
         for (oracle, what) in objections {
             self.report_violation(now, oracle, what);
         }

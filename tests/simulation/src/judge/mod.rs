@@ -14,6 +14,7 @@ pub(crate) mod publishing;
 pub(crate) mod response_times;
 pub(crate) mod returns;
 pub(crate) mod sharing;
+pub(crate) mod short_pauses;
 pub(crate) mod slots;
 pub(crate) mod store;
 pub(crate) mod tickets;
@@ -37,6 +38,7 @@ use crate::judge::order::Arrivals;
 use crate::judge::publishing::Publishing;
 use crate::judge::returns::Return;
 use crate::judge::sharing::Shared;
+use crate::judge::short_pauses::Misses;
 use crate::judge::store::FencedStore;
 use crate::judge::tickets::TicketLog;
 use crate::plan::Plan;
@@ -145,6 +147,9 @@ pub(crate) struct Judge {
     pub(crate) calls: BTreeMap<u64, Call>,
     pub(crate) causes: Causes,
     pub(crate) lost_marks: LostMarks,
+    pub(crate) misses: Misses,
+    /// True if the run has reached a limit of the short pause, which ends it.
+    pub(crate) is_beyond_limits: bool,
     /// True if a server has lost data, in a scenario with `may_lose_records`.
     pub(crate) has_lost_records: bool,
     /// True if a server came back with older data, which can contain the keys of a ticket that was used since.
@@ -205,6 +210,8 @@ impl Judge {
             checks_deadlines: plan.scenario.lock_breaks.1 > 0,
             causes: Causes::new(plan),
             lost_marks: LostMarks::default(),
+            misses: Misses::default(),
+            is_beyond_limits: false,
             has_lost_records: false,
             has_restored_keys: false,
             numbered: 0,
@@ -214,6 +221,9 @@ impl Judge {
 
     /// Records a violation. Only the first violation of a run is kept.
     pub(crate) fn report_violation(&mut self, at: u64, oracle: Oracle, what: String) {
+        if self.is_beyond_limits {
+            return;
+        }
         self.trace
             .note(at, "VIOLATION", &[oracle as u64], || what.clone());
         self.violation.get_or_insert(Violation { oracle, at, what });

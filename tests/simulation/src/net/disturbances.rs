@@ -48,6 +48,11 @@ impl Disturbances {
         self.until[client * self.servers + node]
     }
 
+    /// Returns true if a fault on any route of `client` has lasted beyond `time`.
+    pub(crate) fn any_since(&self, client: usize, time: u64) -> bool {
+        (0..self.servers).any(|node| self.until(client, node) > time)
+    }
+
     /// Returns the end of the latest temporary fault on any route of `client`, or 0 if there was none.
     pub(crate) fn healed(&self, client: usize) -> u64 {
         let routes = &self.healed[client * self.servers..][..self.servers];

@@ -66,7 +66,7 @@ impl Net {
         }
     }
 
-    fn send(&mut self, now: u64, index: usize, submission: Submission) {
+    fn send(&mut self, now: u64, index: usize, mut submission: Submission) {
         let wire = &mut self.wires[index];
         if wire.is_outdated {
             wire.waiting.push_back(submission);
@@ -101,6 +101,9 @@ impl Net {
         }
         self.check_marker_first(now, index, &submission.command);
         let wire = &mut self.wires[index];
+        if let Command::Marker(mark) = &**submission.command {
+            submission.command = Command::Marker(wire.with_evidence(mark.clone())).into();
+        }
         let can = wire.capabilities_for(&submission.command);
         let encoded = match submission.command.encode(&can, Encoded::clone) {
             Ok(encoded) => Arc::new(encoded),

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorlock::testing::node::{
-    ConnectionState, LastMarkerCheck, Responder, Submission, VoteStatus,
+    ConnectionState, LastMarkerCheck, Responder, Submission, VoteStatus, Witness,
 };
 use quorlock::testing::protocol::{
-    Capabilities, Claim, Command, RenewStatus, Reply, Request, RespValue, is_plausible_proposal,
-    parse,
+    Capabilities, Claim, Command, Evidence, MarkerUpdate, PauseRule, RenewStatus, Reply, Request,
+    RespValue, is_plausible_proposal, parse,
 };
 use quorlock::testing::types::InjectedBug;
 use quorlock::{Fault, FaultClass};
@@ -104,6 +104,14 @@ pub(crate) struct Wire {
     pub(crate) watch: Option<LastMarkerCheck>,
     /// The run of the server that accepted the connection.
     pub(crate) run: u64,
+    /// The replication ID of that run, if it was promoted from a replica.
+    pub(crate) promotion: Option<Arc<str>>,
+    /// What the connection knows about locks that its server may have lost.
+    pub(crate) evidence: Evidence,
+    /// What the previous connection knew about its server.
+    pub(crate) witness: Witness,
+    /// The state of the real node, in the socket mode.
+    pub(crate) real_link: Option<watch::Receiver<ConnectionState>>,
     /// One channel per watcher. With a shared channel, Tokio would wake the watchers in an order that depends on the
     /// operating system's randomness.
     watchers: Vec<watch::Sender<ConnectionState>>,
@@ -144,12 +152,42 @@ impl Wire {
             standing: VoteStatus::Unguarded,
             watch: None,
             run: 0,
+            promotion: None,
+            evidence: Evidence::default(),
+            witness: Witness::default(),
+            real_link: None,
             watchers: Vec::new(),
         }
     }
 
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.link, ConnectionState::Up { .. })
+    }
+
+    /// Returns true if the client is connected and counts the server's votes, in either mode.
+    pub(crate) fn votes(&self) -> bool {
+        match &self.real_link {
+            Some(link) => link.borrow().votes(),
+            None => self.link.votes(),
+        }
+    }
+
+    /// Adds what the connection knows about its server to a marker update, as the real node does.
+    pub(crate) fn with_evidence(&self, mark: MarkerUpdate) -> MarkerUpdate {
+        MarkerUpdate {
+            promotion: self.promotion.clone(),
+            rule: match mark.rule {
+                PauseRule::Short(_) => PauseRule::Short(self.evidence),
+                full => full,
+            },
+            ..mark
+        }
+    }
+
+    /// Updates the evidence after a marker was read. A marker that is missing after this point was flushed.
+    fn marker_read(&mut self) {
+        self.evidence.witnessed_ttl = None;
+        self.evidence.skips_grace |= self.standing.votes();
     }
 
     /// Returns a new receiver for the connection state.
@@ -188,6 +226,7 @@ impl Wire {
     ) {
         self.epoch += 1;
         (self.run, self.standing) = (run, standing);
+        self.marker_read();
         self.server_clock = (server_micros, Instant::now());
         self.connection = connection;
         self.arrives = now;
@@ -208,6 +247,7 @@ impl Wire {
     pub(crate) fn set_vote_status(&mut self, standing: VoteStatus) {
         if self.standing != standing {
             self.standing = standing.clone();
+            self.marker_read();
             self.set_link(ConnectionState::Up {
                 epoch: self.epoch,
                 capabilities: self.abilities,
@@ -239,22 +279,23 @@ impl Wire {
         first.is_some_and(|first| now >= quiet_since(first) + after)
     }
 
-    /// Applies the restart guard to the reply to a renewal, as the real node does.
+    /// Applies the restart guard to the reply to a renewal or to a check of a completion mark, as the real node does.
     pub(crate) fn counted(
         &self,
         request: u64,
         mut result: Result<Reply, Fault>,
         bug: Option<InjectedBug>,
     ) -> Result<Reply, Fault> {
-        let (Some(sent), Ok(Reply::Extended(words))) = (self.unanswered.get(&request), &mut result)
-        else {
+        let counts = self.standing.votes() || bug == Some(InjectedBug::NotVotingAnswersCount);
+        let Some(sent) = self.unanswered.get(&request).filter(|_| !counts) else {
             return result;
         };
-        if self.standing.votes() || bug == Some(InjectedBug::NotVotingAnswersCount) {
-            return result;
-        }
-        if bug == Some(InjectedBug::GuardedNodeRenewsMissingKey) {
-            words.fill(RenewStatus::Renewed);
+        match &mut result {
+            Ok(Reply::Extended(words)) if bug == Some(InjectedBug::GuardedNodeRenewsMissingKey) => {
+                words.fill(RenewStatus::Renewed);
+            }
+            Ok(Reply::Extended(_) | Reply::DoneFor(_)) => {}
+            _ => return result,
         }
         self.standing.filter_result(&sent.command, result)
     }

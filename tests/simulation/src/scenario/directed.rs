@@ -1,6 +1,6 @@
 //! The fixed parameters of the directed scenarios.
 
-use crate::directed::Script;
+use crate::directed::{PauseCase, Script};
 use crate::scenario::workloads::SCHEDULE;
 use crate::scenario::{
     BacklogScenario, PublishScenario, Scenario, ScheduleScenario, SocketScenario, Workload,
@@ -64,7 +64,38 @@ impl Scenario {
             close: 0,
             ..Scenario::mixed()
         };
+        let defaults = Scenario {
+            workload: Workload::Users,
+            sockets: Some(SocketScenario::default()),
+            shipped_defaults: true,
+            default_timeouts: 1000,
+            ttl_ms: (10_000, 10_000),
+            steps: (10, 10),
+            delay_micros: (500, 500),
+            unfenced: 0,
+            forget: 0,
+            ..base.clone()
+        };
         match script {
+            Script::ShortPause(case) => Scenario {
+                ttl_ms: if case.has_long_ttl() {
+                    (60_000, 60_000)
+                } else {
+                    defaults.ttl_ms
+                },
+                // The script decides when clients start, and when servers lose data.
+                late_clients: 1000,
+                data_losses: (1, 1),
+                replacements: (0, u64::from(case.has_proxy())),
+                strict_clients: u64::from(case == PauseCase::StrictNewcomer) << PauseCase::NEWCOMER,
+                ..defaults
+            },
+            Script::LostRecord => Scenario {
+                nodes: (3, 3),
+                data_losses: (1, 1),
+                ..defaults
+            },
+            Script::DeniedScripts => defaults,
             Script::LateJob { .. } => base,
             Script::LateFiring { .. } => Scenario {
                 workload: Workload::Schedule(ScheduleScenario {

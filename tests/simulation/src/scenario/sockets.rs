@@ -16,6 +16,8 @@ pub struct SocketScenario {
     pub denies_client: u64,
     /// Whether the ACL of every node denies scripts.
     pub denies_scripts: bool,
+    /// The number of times that a node's ACL denies scripts for a while.
+    pub script_denials: Span,
     /// The chance that a node reports no `run_id`.
     pub hides_run_id: u64,
     /// The chance that a node accepts only Pub/Sub commands on a subscribed connection.
@@ -40,6 +42,7 @@ impl SocketScenario {
         proxied: 250,
         denies_client: 200,
         denies_scripts: false,
+        script_denials: (0, 0),
         hides_run_id: 150,
         restricts_subscribers: 100,
         script_flushes: (0, 3),
@@ -114,6 +117,28 @@ impl Scenario {
         .with_sockets(SocketScenario {
             denies_scripts: true,
             denies_client: 800,
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// The ACL denies scripts for a while, during run-once jobs. Clients that reconnect then have no fencing tokens.
+    pub fn acl_changes() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            once: 700,
+            multi: 0,
+            semaphore: 0,
+            shared: 0,
+            hand_over: 0,
+            unfenced: 1000,
+            resources: (2, 4),
+            hold_ms: (0, 3000),
+            breaks: (2, 10),
+            trouble_percent: (5, 60),
+            ..Scenario::with_default_options()
+        }
+        .with_sockets(SocketScenario {
+            script_denials: (1, 3),
             ..SocketScenario::MIXED
         })
     }
@@ -226,11 +251,19 @@ impl Scenario {
             ("sockets-publishing", Scenario::publishing()),
             ("sockets-fatal-jobs", Scenario::fatal_jobs()),
             ("sockets-kept-fatal-jobs", Scenario::kept_fatal_jobs()),
+            ("sockets-default-losses", Scenario::default_losses()),
+            ("sockets-default-proxies", Scenario::default_proxies()),
+            (
+                "sockets-default-short-losses",
+                Scenario::default_short_losses(),
+            ),
+            ("sockets-default-long-ttls", Scenario::default_long_ttls()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([
             ("late-bytes", Scenario::late_bytes()),
             ("without-scripts", Scenario::without_scripts()),
+            ("acl-changes", Scenario::acl_changes()),
             ("reused-connection-ids", Scenario::reused_connection_ids()),
             ("distant-queue", Scenario::distant_queue()),
             ("renaming", Scenario::renaming()),
@@ -254,7 +287,8 @@ impl Scenario {
         if !seed.is_multiple_of(4) {
             return Scenario::random_over_sockets(seed)
                 .with_random_full_memory(seed)
-                .with_random_total_loss(seed);
+                .with_random_total_loss(seed)
+                .with_random_starts(seed);
         }
         let mut all = Scenario::all_over_sockets();
         let index = usize::try_from(seed / 4 % all.len() as u64).unwrap_or(0);

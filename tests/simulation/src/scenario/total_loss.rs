@@ -1,4 +1,4 @@
-//! Scenarios in which every server can lose its data, including the last restart marker.
+//! Scenarios in which clients set `assume_fresh = false`, and every server can lose its data and its restart marker.
 
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -7,7 +7,7 @@ impl Scenario {
     /// Lets the last restart marker be lost, and configures the clients as the manual requires for that case.
     fn with_total_loss(self) -> Self {
         Scenario {
-            loses_all_markers: true,
+            strict_clients: u64::MAX,
             may_lose_records: true,
             unguarded: 0,
             short_ttl: 0,

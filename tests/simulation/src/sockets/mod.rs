@@ -26,10 +26,12 @@ mod threads;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
+use crate::counts::Count;
 use crate::judge::Oracle;
-use crate::net::Net;
 use crate::net::calendar::{Calendar, Event};
+use crate::net::{Net, micros};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::scenario::SocketScenario;
@@ -43,6 +45,9 @@ const SERVER_PORT: u16 = 6379;
 
 /// The number of addresses under which a server can be reached, in runs without Sentinel.
 const ADDRESSES_PER_SERVER: u16 = 4;
+
+/// The time within which clients must use the permissions that an operator has granted.
+pub(crate) const ACL_RECOVERY: Duration = Duration::from_secs(10);
 
 /// The state of the socket mode. Empty in the message mode.
 #[derive(Default)]
@@ -81,6 +86,10 @@ pub(crate) enum SocketEvent {
     Reset(usize),
     /// An operator runs `SCRIPT FLUSH` on a node.
     FlushScripts(usize),
+    /// The ACL of a node denies scripts for a random time.
+    DenyScripts(usize),
+    /// The ACL of a node allows scripts again.
+    AllowScripts(usize),
     /// The Sentinel failover of a node takes its next step.
     Failover(usize, FailoverStep),
     /// A range of slots moves to another shard of a node.
@@ -120,6 +129,7 @@ impl Sockets {
                 SocketEvent::Failover(node, FailoverStep::Start)
             });
             schedule(scenario.slot_moves, &SocketEvent::MoveSlots);
+            schedule(scenario.script_denials, &SocketEvent::DenyScripts);
         }
         sockets
     }
@@ -149,6 +159,17 @@ impl Sockets {
 }
 
 impl Net {
+    /// Makes the ACL of `node` deny scripts until `until`, also on open connections.
+    pub(crate) fn deny_scripts(&mut self, node: usize, until: u64) {
+        self.counts.add(Count::ScriptsDenied);
+        self.sockets.profiles[node].denies_scripts = true;
+        // The oracles add the ordinary time for a recovery.
+        let extra = ACL_RECOVERY.saturating_sub(self.plan.recovery());
+        self.disturbances.server(node, until + micros(extra));
+        self.calendar
+            .enter(until, Event::Socket(SocketEvent::AllowScripts(node)));
+    }
+
     /// Handles an event that is due.
     pub(crate) fn socket_event(&mut self, at: u64, event: SocketEvent) {
         match event {
@@ -157,6 +178,12 @@ impl Net {
             SocketEvent::Writable(socket) => self.sockets.sockets[socket].unblock_writes(),
             SocketEvent::Reset(socket) => self.reset_socket(at, socket),
             SocketEvent::FlushScripts(node) => self.flush_scripts(node),
+            SocketEvent::DenyScripts(node) => {
+                let percent = self.rng.within(self.plan.scenario.trouble_percent);
+                let until = at + micros(self.plan.ttl) * percent / 100;
+                self.deny_scripts(node, until.min(self.plan.quiet_micros));
+            }
+            SocketEvent::AllowScripts(node) => self.sockets.profiles[node].denies_scripts = false,
             SocketEvent::Failover(node, step) => {
                 self.disturbances.server(node, at);
                 self.fail_over(at, node, step);

@@ -17,12 +17,12 @@ enum Version {
     Valkey91,
 }
 
-/// The properties of one node that stay the same for a whole run.
+/// The properties of one node. Only `denies_scripts` can change during a run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Profile {
     version: Version,
     denies_client: bool,
-    denies_scripts: bool,
+    pub(super) denies_scripts: bool,
     /// `INFO` has no `run_id`, as on some managed services.
     pub(super) hides_run_id: bool,
     /// The server sees the address of a proxy instead of the client's address.

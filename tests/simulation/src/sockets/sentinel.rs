@@ -151,7 +151,7 @@ impl Group {
     }
 
     /// Returns the epoch of the current primary.
-    pub(super) fn epoch(&self) -> usize {
+    fn epoch(&self) -> usize {
         self.ports.len() - 1
     }
 
@@ -235,6 +235,7 @@ impl Net {
         );
         self.sockets.hosts[old].role = Role::OldPrimary(Box::new(self.servers[node].clone()));
         self.servers[node].restart(Kept::All);
+        self.servers[node].promote();
         let group = &mut self.sockets.groups[node];
         match group
             .previous
