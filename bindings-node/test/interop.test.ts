@@ -138,8 +138,10 @@ test("redlock-universal's LockManager excludes only a client of its first server
   const nodes = redis.map((one) => new IoredisAdapter(one, { keyPrefix }))
   const manager = new LockManager({ nodes, defaultRetryAttempts: 0 })
   const urls = servers.map((server) => server.url)
-  const first = new Client(urls.slice(0, 1), { keyPrefix })
   const all = new Client(urls, { keyPrefix })
+  // If the first server were used first, the others would look as if they had lost their data.
+  await all.mutex('first use').using(() => undefined)
+  const first = new Client(urls.slice(0, 1), { keyPrefix })
   t.after(() => Promise.all([first.close(), all.close()]))
 
   await manager.acquireLock('single')

@@ -301,6 +301,17 @@ test('no difference: calls wait through a restart if the Redis client does', asy
   }
 })
 
+test('a restart of the only server gives no second holder', long('waits out a pause'), async () => {
+  const node = await Node.start()
+  const redis = ioredis(node, { retryStrategy: () => 50, maxRetriesPerRequest: null })
+  const redlock = ours.create([redis], { retryCount: 0 })
+  const held = await redlock.acquire(['held'], LONG_MS)
+  await node.restart()
+  const calls = ['held', 'free'].map((name) => outcome(() => redlock.acquire([name], LONG_MS)))
+  assert.deepEqual(await Promise.all(calls), ['ExecutionError', 'ok'])
+  await held.release()
+})
+
 test('calls fail if a server stays down, even if the Redis client queues without limit', async () => {
   const node = await Node.start()
   const redis = ioredis(node, { retryStrategy: () => 50, maxRetriesPerRequest: null })

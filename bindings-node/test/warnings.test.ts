@@ -20,7 +20,7 @@ before(async () => {
   for (const { port } of servers) {
     const admin = new Redis(port)
     await admin.config('SET', 'maxmemory', '100mb')
-    await admin.config('SET', 'maxmemory-policy', 'volatile-lru')
+    await admin.config('SET', 'maxmemory-policy', 'allkeys-lru')
     await admin.quit()
   }
   process.on('warning', hear)
@@ -54,7 +54,7 @@ test('what weakens locks is a warning of the process, once for each client, whoe
   await eventually(() => events.length === servers.length)
   const [warning, ...more] = warned
   assert.equal(warning?.code, 'QUORLOCK_WEAK_LOCKS')
-  assert.match(warning.message, /^redis:.*volatile-lru/)
+  assert.match(warning.message, /^redis:.*allkeys-lru/)
   assert.deepEqual(more, [])
   await client.close()
 })
@@ -81,7 +81,7 @@ test('an application of NestJS has them in its log', async () => {
   const app = await Test.createTestingModule({ imports }).setLogger(logger).compile()
   await app.init()
   await eventually(() => lines.length > 0)
-  assert.match(lines.join(), /volatile-lru/)
+  assert.match(lines.join(), /allkeys-lru/)
   assert.deepEqual(warned, [])
   await app.close()
 })
@@ -110,10 +110,10 @@ test('a server that goes is told without a call: an event, a warning and a count
 })
 
 test('health calls options as they are called here', async () => {
-  const client = new Client([servers[0]?.url ?? ''], PATIENT)
+  const client = new Client([servers[0]?.url ?? ''], { ...PATIENT, keyPrefix: ' app:' })
   const { warnings } = await client.health()
   const said = warnings.map(({ message }) => message).join()
-  assert.match(said, /restartGuard is off/)
-  assert.doesNotMatch(said, /restart_guard/)
+  assert.match(said, /keyPrefix/)
+  assert.doesNotMatch(said, /key_prefix/)
   await client.close()
 })

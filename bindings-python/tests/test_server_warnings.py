@@ -50,7 +50,7 @@ def wait_for_restarts(warnings: list[Event], count: int) -> None:
     wait_until("the warning", lambda: len(named(warnings, "server_restarted")) >= count, 30)
 
 
-@pytest.mark.parametrize("guard", ["auto", "on"])
+@pytest.mark.parametrize("guard", ["off", "on"])
 def test_each_restart_warns_once_and_a_reconnect_does_not(
     guard: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -102,7 +102,11 @@ WAITS: dict[str, Callable[[Client], object]] = {
 
 @pytest.mark.parametrize(
     ("wait", "reason", "size"),
-    [*((wait, "OOM", 1) for wait in WAITS), ("schedule", "NOREPLICAS", 3), ("election", "OOM", 3)],
+    [
+        *((wait, "OOM", 1) for wait in WAITS),
+        *(("schedule", "NOREPLICAS", size) for size in (1, 3)),
+        ("election", "OOM", 3),
+    ],
 )
 def test_a_long_wait_warns_once_with_the_reason_of_the_server(
     wait: str, reason: str, size: int

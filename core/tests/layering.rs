@@ -546,6 +546,8 @@ const REDIS_FILES: &[&str] = &[
     "handshake",
     "session",
     "confirmations",
+    "eviction",
+    "permissions",
     "pipeline",
     "send_queue",
     "latency",

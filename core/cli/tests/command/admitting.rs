@@ -24,7 +24,7 @@ fn a_node_that_lost_its_data_is_shown_and_can_be_admitted() {
     let quorum = "quorum: 2 of 3 nodes can vote, 2 are needed";
     assert!(told.out.starts_with(quorum), "{told:?}");
     assert!(
-        told.out.contains("restarted without its data"),
+        told.out.contains("may have lost locks in a restart"),
         "{}",
         told.out
     );

@@ -1,6 +1,6 @@
 //! Tests `quorlock run`: the command's environment, streams and exit code, and `--once`.
 
-use quorlock_test_support::eventually;
+use quorlock_test_support::{Server, ServerKind, eventually};
 
 use crate::rig::{
     LONG, Ran, Running, bare, is_locked, nodes, quorlock, ran, run, servers, steal,
@@ -128,8 +128,9 @@ fn options_come_from_the_environment_too() {
 /// `docker run --env-file` keeps the quotation marks of a file that was written for a shell.
 #[test]
 fn variables_that_kept_their_quotation_marks_are_understood() {
+    let server = Server::start(ServerKind::Valkey);
     let mut command = bare();
-    command.env("QUORLOCK_NODES", format!("\"{}\"", servers()[0].url()));
+    command.env("QUORLOCK_NODES", format!("\"{}\"", server.url()));
     command.env("QUORLOCK_TTL", "'7s'");
     command.env("QUORLOCK_NODE_TIMEOUT", "\"5s\"\r");
     command.args(["run", "running:quoted", "--", "true"]);

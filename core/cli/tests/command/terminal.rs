@@ -139,7 +139,7 @@ fn a_requested_restart_guard_that_cannot_work_is_reported_without_a_terminal() {
     let server = Server::start(ServerKind::Valkey);
     server.expect_ok(&["ACL", "SETUSER", "default", "-@scripting"]);
     let nodes = format!("--nodes={}", server.url());
-    for (flag, warnings) in [("--restart-guard=on", 1), ("--restart-guard=auto", 0)] {
+    for (flag, warnings) in [("--restart-guard=on", 1), ("--restart-guard=off", 0)] {
         let job = run(&["run", "a", &nodes, flag, "--", "true"]);
         let count = job.err.matches("detects data loss").count();
         assert_eq!((job.code, count), (Some(0), warnings), "{job:?}");

@@ -221,25 +221,13 @@ async fn change_of_more_than_one_node_is_rejected_without_effect() {
     assert!(is_held_for_others("refused", &[0, 1, 2], "a").await);
 }
 
-/// By default, the restart guard is off for two nodes and on for three. After such a change, this client would count
-/// votes that other clients reject.
 #[tokio::test]
-async fn change_that_would_turn_on_the_restart_guard_requires_an_explicit_setting() {
-    let two = client("guard", &[0, 1]);
-    let error = two
-        .change_nodes(list("guard", &[0, 1, 2]), None)
-        .await
-        .expect_err("the restart guard is not set explicitly");
-    assert_eq!(error.field(), Some("restart_guard"), "{error}");
+async fn two_nodes_grow_to_three_with_either_restart_guard_setting() {
     for guard in [RestartGuard::On, RestartGuard::Off] {
-        let two = Client::builder()
-            .restart_guard(guard)
-            .connect(list("guard", &[0, 1]));
-        let changed = two
-            .expect("valid")
-            .change_nodes(list("guard", &[0, 1, 2]), None)
-            .await;
-        changed.expect("the restart guard is set explicitly");
+        let builder = Client::builder().restart_guard(guard);
+        let two = builder.connect(list("guard", &[0, 1])).expect("valid");
+        let changed = two.change_nodes(list("guard", &[0, 1, 2]), None).await;
+        changed.expect("one node is added");
     }
 }
 

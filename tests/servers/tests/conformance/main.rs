@@ -4,6 +4,7 @@
 //! replies, the notified waiters or the lock's state differ, so many tests need no assertion.
 
 mod clock;
+mod copies;
 mod full_memory;
 mod harness;
 mod job_records;

@@ -85,6 +85,16 @@ pub(crate) fn mark_as_used(servers: &[Server]) {
     }
 }
 
+/// Returns a client that pauses a server for the full TTL after any loss, including a flush. Its servers vote now.
+pub(crate) fn strict(builder: ClientBuilder, nodes: &[String]) -> blocking::Client {
+    let built = builder.assume_fresh(false).connect(nodes);
+    let client = blocking::Client::from(built.expect("valid nodes"));
+    for node in nodes {
+        client.admit(node).expect("reachable");
+    }
+    client
+}
+
 /// Returns a client whose locks have a TTL of `ttl_ms`.
 pub(crate) fn short_lived(nodes: &[String], ttl_ms: u64) -> blocking::Client {
     let built = patient_with_ttl(Duration::from_millis(ttl_ms)).connect(nodes);

@@ -8,6 +8,7 @@ mod cluster;
 mod compatibility;
 mod counting;
 mod credentials;
+mod eviction;
 mod health;
 mod helpers;
 mod jobs;

@@ -27,7 +27,7 @@ fn fake_server(reply: Action) -> MockServer {
             }
             b"SUBSCRIBE" => Action::send(">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"),
             b"DELIFEQ" | b"DELEX" | b"ZADD" | b"EXISTS" | b"MSETEX" | b"SET" | b"PEXPIRE"
-            | b"MGET" | b"TIME" | b"INFO" => Action::send("-ERR unknown command\r\n"),
+            | b"MGET" | b"ZRANGE" | b"TIME" | b"INFO" => Action::send("-ERR unknown command\r\n"),
             _ => reply.clone(),
         }
     })

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Client, ClientBuilder, RestartGuard, blocking};
+use quorlock::{Client, ClientBuilder, blocking};
 use quorlock_test_support::{Cluster, Server, ServerKind, ServerOptions, Servers, eventually};
 
 use crate::helpers::{LONG, impatient, patient, patient_with_ttl, within};
@@ -72,8 +72,7 @@ fn weak_vote_advice_for_one_replica_keeps_locks_in_a_planned_failover() {
     let (group, _) = start_group(1);
     let advice = warning(&connect(patient(), &group.url("")), "weak_vote").expect("a warning");
     assert!(advice.contains("With one replica, do not"), "{advice}");
-    assert!(advice.contains("restart_guard on"), "{advice}");
-    let client = connect(patient().restart_guard(RestartGuard::On), &group.url(""));
+    let client = connect(patient(), &group.url(""));
     assert_lock_survives(&client, &group.replica, || start_failover(&group));
 }
 
@@ -100,7 +99,7 @@ fn no_persistence_advice_keeps_locks_in_a_restart() {
         .start()
         .expect("starts");
     server.expect_ok(&["CONFIG", "SET", "appendonly", "no"]);
-    let client = connect(patient().restart_guard(RestartGuard::On), &server.url());
+    let client = connect(patient(), &server.url());
     let advice = warning(&client, "no_persistence").expect("a warning");
     assert!(advice.contains("while the server is running"), "{advice}");
     assert_lock_survives(&client, &server, || {
@@ -251,7 +250,7 @@ fn no_spare_advice_adds_servers_without_downtime_and_keeps_locks_in_a_restart() 
     let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
     let servers = Servers::start(3, options);
     let deploy = |count: usize| -> blocking::Client {
-        let builder = with_ttl(4).restart_guard(RestartGuard::On);
+        let builder = with_ttl(4);
         let client = builder.connect(&servers.urls()[..count]);
         client.expect("valid").into()
     };

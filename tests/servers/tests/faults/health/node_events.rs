@@ -277,5 +277,8 @@ fn failure_of_one_cluster_server_is_reported() {
         "{lost:?}"
     );
     cluster.servers[1].restart();
-    assert_eq!(watching.last(2).kind, EventKind::NodeBack);
+    assert_eq!(watching.last(2).kind, EventKind::Guarded);
+    watching.client.admit(&cluster.url("")).expect("reachable");
+    let kinds = [3, 4].map(|count| watching.last(count).kind);
+    assert_eq!(kinds, [EventKind::Admitted, EventKind::NodeBack]);
 }

@@ -47,8 +47,8 @@ fn server(kind: ServerKind, permissions: &str, settings: &[&str]) -> Server {
 fn each_warning_is_emitted_once() {
     const LEAST: &str = "-@all +set +get +del +pexpire +eval +evalsha";
     const ALL: &str = "&app:quorlock:wake:* +@all";
-    let evicts = ["maxmemory 100mb", "maxmemory-policy volatile-lru"];
-    let cases: [(&str, &[&str], &[&str], &str); 5] = [
+    let evicts = ["maxmemory 100mb", "maxmemory-policy allkeys-lru"];
+    let cases: [(&str, &[&str], &[&str], &str); 6] = [
         ("+@all", &[], &["no_channels"], "&app:quorlock:wake:*"),
         (
             LEAST,
@@ -56,8 +56,10 @@ fn each_warning_is_emitted_once() {
             &["few_rights", "unguarded"],
             "no fencing token and no queue",
         ),
-        (ALL, &evicts, &["evicts"], "volatile-lru"),
-        ("+@all", &evicts, &["no_channels", "evicts"], "volatile-lru"),
+        (ALL, &evicts, &["evicts"], "allkeys-lru"),
+        ("+@all", &evicts, &["no_channels", "evicts"], "allkeys-lru"),
+        // Copies protect the records from this policy.
+        (ALL, &[evicts[0], "maxmemory-policy volatile-lru"], &[], ""),
         // Without a limit nothing is ever evicted.
         (ALL, &evicts[1..], &[], ""),
     ];

@@ -8,7 +8,7 @@ use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 use crate::helpers::{LONG, assert_nothing_held, client, patient_with_ttl};
 
 const HOUR: Duration = Duration::from_secs(3600);
-const LOCK_TYPES: [&str; 6] = ["once", "mutex", "multi", "permit", "read", "write"];
+pub(crate) const LOCK_TYPES: [&str; 6] = ["once", "mutex", "multi", "permit", "read", "write"];
 
 fn set_full(servers: &[Server], is_full: bool) {
     for server in servers {
@@ -22,7 +22,11 @@ fn set_full(servers: &[Server], is_full: bool) {
 }
 
 /// Publishes a job with one of the [`LOCK_TYPES`], and calls `during_send` in place of a broker.
-async fn publish(client: &Client, name: &str, during_send: impl FnOnce()) -> Result<Ticket, Error> {
+pub(crate) async fn publish(
+    client: &Client,
+    name: &str,
+    during_send: impl FnOnce(),
+) -> Result<Ticket, Error> {
     let options = PublishOptions::new().ticket_ttl(HOUR);
     let send = async |ticket| {
         during_send();
@@ -40,7 +44,7 @@ async fn publish(client: &Client, name: &str, during_send: impl FnOnce()) -> Res
 }
 
 /// Delivers `ticket`. Returns false if its job was skipped as done.
-async fn runs(worker: &Client, ticket: &Ticket) -> bool {
+pub(crate) async fn runs(worker: &Client, ticket: &Ticket) -> bool {
     let work = async |guard: &Guard| guard.extend().await;
     let handled = worker.handle(ticket, AcquireOptions::new().wait(LONG), work);
     handled.await.expect("the job has its lock").is_some()

@@ -2,7 +2,7 @@
 
 mod completion_marks;
 mod forget;
-mod full_server;
+pub(crate) mod full_server;
 mod once;
 mod publish_confirmation;
 mod publish_many;

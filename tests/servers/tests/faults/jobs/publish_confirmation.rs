@@ -154,7 +154,9 @@ fn publish_waits_for_the_result_if_a_node_is_down_or_stalled() {
 fn new_job_costs_five_commands_on_one_server() {
     let server = Server::start(ServerKind::Valkey);
     let startup = server.monitor();
-    let client = blocking::Client::from(patient().connect([server.url()]).expect("valid"));
+    // The restart guard checks its marker at intervals, which is not part of a job's cost.
+    let builder = patient().restart_guard(quorlock::RestartGuard::Off);
+    let client = blocking::Client::from(builder.connect([server.url()]).expect("valid"));
     client.health().expect("a report");
     // A new client checks the server's settings once in the background, which is not part of a job's cost.
     eventually(LONG, "the settings are checked", || {

@@ -1,5 +1,5 @@
 //! Tests the client against simulated managed services and proxies, which restrict or change what a server does.
 
-mod lua54;
+pub(crate) mod lua54;
 mod restrictions;
 mod sharding_proxy;

@@ -35,7 +35,7 @@ const LOCKS: [(&str, Acquire); 5] = [
     }),
 ];
 
-/// Three nodes behind the same kind of simulated service.
+/// Nodes behind the same kind of simulated service. Three are used together, and the fourth is used alone.
 struct ManagedNodes {
     servers: Vec<Server>,
     services: Vec<Service>,
@@ -49,14 +49,14 @@ impl ManagedNodes {
 
     /// Like `start`, but builds a separate rule for each server.
     fn start_each(kind: ServerKind, rule: impl Fn(&Server) -> Rule) -> ManagedNodes {
-        let servers = (0..3).map(|_| Server::start(kind)).collect();
+        let servers = (0..4).map(|_| Server::start(kind)).collect();
         ManagedNodes::before(servers, rule, Vec::new())
     }
 
     /// Each node is a cluster whose only server has all slots.
     fn start_clusters(kind: ServerKind, rule: &Rule) -> ManagedNodes {
         let bus = |_| PortReservation::new().expect("a port");
-        let buses: Vec<PortReservation> = (0..3).map(bus).collect();
+        let buses: Vec<PortReservation> = (0..4).map(bus).collect();
         let cluster = |bus: &PortReservation| {
             let server = ServerOptions::new(kind)
                 .config("cluster-enabled yes")
@@ -114,10 +114,18 @@ fn check_every_lock_type(managed: &ManagedNodes, scheme: &str) {
 #[track_caller]
 fn check_every_lock_type_with_ttl(managed: &ManagedNodes, scheme: &str, ttl: Duration) {
     let urls = managed.urls(scheme);
+    thread::scope(|scope| {
+        scope.spawn(|| check_on_nodes(&urls[..3], ttl));
+        scope.spawn(|| check_on_nodes(&urls[3..], ttl));
+    });
+    assert_nothing_held(&managed.servers);
+}
+
+fn check_on_nodes(urls: &[String], ttl: Duration) {
     let [ours, theirs] = [(); 2].map(|()| {
         // A handshake runs many commands in scripts, which an emulation makes slow.
         let builder = patient_with_ttl(ttl).connect_timeout(Duration::from_secs(20));
-        blocking::Client::from(builder.connect(&urls).expect("valid nodes"))
+        blocking::Client::from(builder.connect(urls).expect("valid nodes"))
     });
     let take = |&(what, acquire): &(_, Acquire)| {
         let guard = acquire(&ours, within(0)).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -187,7 +195,6 @@ fn check_every_lock_type_with_ttl(managed: &ManagedNodes, scheme: &str, ttl: Dur
             .expect("answered")
     );
     assert!(ours.health().expect("a report").has_quorum());
-    assert_nothing_held(&managed.servers);
 }
 
 #[test]
@@ -354,7 +361,7 @@ fn locks_work_if_idle_connections_are_closed() {
 #[test]
 fn error_names_resp3_if_it_is_disabled() {
     let managed = ManagedNodes::start(ServerKind::Redis82.or_default(), &Rule::without_resp3());
-    let client = blocking(&managed.urls("redis"));
+    let client = blocking(&managed.urls("redis")[..3]);
     let error = client.mutex("a").acquire(within(2_000));
     let error = error.expect_err("no lock can be acquired").to_string();
     assert!(error.contains("RESP3"), "{error}");
@@ -379,7 +386,7 @@ fn locks_work_if_few_connections_are_allowed() {
 #[test]
 fn errors_name_the_limit_if_the_service_plan_is_exhausted() {
     let managed = ManagedNodes::start(ServerKind::Valkey, &Rule::plan_limit(usize::MAX));
-    let client = short_lived(&managed.urls("redis"), TTL_MS);
+    let client = short_lived(&managed.urls("redis")[..3], TTL_MS);
     let held = client.mutex("a").acquire(within(0)).expect("free");
     for service in &managed.services {
         service.set_rules([Rule::plan_limit(0)]);

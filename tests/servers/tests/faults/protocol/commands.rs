@@ -101,6 +101,7 @@ fn touches_no_lock(command: &Observed) -> bool {
         "HELLO" | "SUBSCRIBE" | "CLIENT" | "SELECT" | "TIME" | "EVAL" | "EVALSHA" => true,
         "INFO" | "CONFIG" => true,
         "ZADD" => about.starts_with("quorlock:fence") || about == "quorlock:probe",
+        "ZRANGE" => about == "quorlock:fence",
         "EXISTS" | "SET" if about.ends_with(":waiting") => true,
         "EXISTS" => about.ends_with(":queue") || about == "quorlock:probe",
         "DELIFEQ" | "DELEX" | "SET" => about == "quorlock:probe",

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Client, ErrorKind, Guard, Released};
+use quorlock::{Client, ClientBuilder, ErrorKind, Guard, Released, RestartGuard};
 use quorlock_test_support::{Server, ServerKind};
 
 use crate::helpers::LONG;
@@ -12,10 +12,13 @@ use crate::helpers::LONG;
 /// After an outage of this length, the client pauses for at least 0.5 s between connection attempts.
 const OUTAGE: Duration = Duration::from_millis(1300);
 
-/// Returns a client that renews no lock during a test.
+/// Returns the builder of a client that renews no lock during a test.
+fn builder() -> ClientBuilder {
+    Client::builder().ttl(10 * LONG).node_timeout(LONG)
+}
+
 fn connect(server: &Server) -> Client {
-    let builder = Client::builder().ttl(10 * LONG).node_timeout(LONG);
-    builder.connect([server.url()]).expect("valid nodes")
+    builder().connect([server.url()]).expect("valid nodes")
 }
 
 fn lost(client: &Client) -> u64 {
@@ -34,17 +37,26 @@ async fn using_fails_with_lease_lost_if_the_database_is_flushed_during_the_work(
 }
 
 #[tokio::test]
-async fn using_fails_with_lease_lost_if_the_work_ends_before_the_reconnect_after_a_restart() {
-    let server = Server::start(ServerKind::Valkey);
-    let client = connect(&server);
-    let restart = async |_: &Guard| {
-        server.kill();
-        tokio::time::sleep(OUTAGE).await;
-        server.restart();
-    };
-    let mutex = client.mutex("a");
-    let error = mutex.using((), restart).await.expect_err("lost");
-    assert_eq!((error.kind(), lost(&client)), (ErrorKind::LeaseLost, 1));
+async fn work_that_ends_right_after_a_restart_loses_its_lock_only_without_the_restart_guard() {
+    let lease_lost = (Err(ErrorKind::LeaseLost), 1);
+    for (guard, expected) in [
+        (RestartGuard::On, (Ok(()), 0)),
+        (RestartGuard::Off, lease_lost),
+    ] {
+        let server = Server::start(ServerKind::Valkey);
+        let client = builder().restart_guard(guard).connect([server.url()]);
+        let client = client.expect("valid nodes");
+        let restart = async |_: &Guard| {
+            server.kill();
+            tokio::time::sleep(OUTAGE).await;
+            server.restart();
+        };
+        let result = client.mutex("a").using((), restart).await;
+        assert_eq!(
+            (result.map_err(|error| error.kind()), lost(&client)),
+            expected
+        );
+    }
 }
 
 #[tokio::test]

@@ -4,4 +4,5 @@ mod data_loss;
 mod renewal;
 mod restored_backup;
 mod server_identity;
+mod short_pause;
 mod wait_time;

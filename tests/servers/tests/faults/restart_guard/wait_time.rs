@@ -6,24 +6,27 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use quorlock::{AcquireOptions, Error, EventKind, PublishOptions, RestartGuard, Ticket, blocking};
+use quorlock::{AcquireOptions, Error, EventKind, PublishOptions, Ticket, blocking};
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
-use crate::helpers::{LONG, patient};
+use crate::helpers::{LONG, patient, strict};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Returns a client with a TTL of 10 s, and the names of its warnings.
-fn connect(servers: &Servers, guard: RestartGuard) -> (blocking::Client, mpsc::Receiver<String>) {
+fn connect(servers: &Servers, is_strict: bool) -> (blocking::Client, mpsc::Receiver<String>) {
     let (sender, warnings) = mpsc::channel();
-    let builder = patient().ttl(Duration::from_secs(10)).restart_guard(guard);
+    let builder = patient().ttl(Duration::from_secs(10));
     let builder = builder.on_event(move |event| {
         if event.kind == EventKind::Warned {
             let _ = sender.send(event.detail.to_string());
         }
     });
-    let client = builder.connect(servers.urls()).expect("valid");
-    (blocking::Client::from(client), warnings)
+    let client = match is_strict {
+        true => strict(builder, &servers.urls()),
+        false => builder.connect(servers.urls()).expect("valid").into(),
+    };
+    (client, warnings)
 }
 
 fn waiting() -> AcquireOptions {
@@ -40,7 +43,7 @@ fn recorded_ttl(server: &Server) -> Duration {
 #[test]
 fn long_ticket_ttl_does_not_lengthen_the_restart_guard() {
     let servers = Servers::start(1, ServerKind::Valkey);
-    let (client, warnings) = connect(&servers, RestartGuard::On);
+    let (client, warnings) = connect(&servers, true);
     let long = || PublishOptions::new().ticket_ttl(HOUR);
     let send = |ticket: Ticket| Ok::<_, Error>(ticket);
 
@@ -63,7 +66,7 @@ fn long_ticket_ttl_does_not_lengthen_the_restart_guard() {
 fn long_lock_ttl_lengthens_the_restart_guard_and_emits_one_warning() {
     for extends in [false, true] {
         let servers = Servers::start(1, ServerKind::Valkey);
-        let (client, warnings) = connect(&servers, RestartGuard::On);
+        let (client, warnings) = connect(&servers, true);
         for name in ["a", "b"] {
             let options = if extends {
                 waiting()
@@ -94,9 +97,9 @@ fn long_lock_ttl_lengthens_the_restart_guard_and_emits_one_warning() {
 }
 
 #[test]
-fn long_lock_ttl_emits_no_warning_if_the_restart_guard_is_inactive() {
+fn long_lock_ttl_emits_no_warning_if_the_pause_is_short() {
     let servers = Servers::start(1, ServerKind::Valkey);
-    let (client, warnings) = connect(&servers, RestartGuard::Auto);
+    let (client, warnings) = connect(&servers, false);
     let guard = client.mutex("a").acquire(waiting().ttl(HOUR));
     guard.expect("free").release().expect("held");
     assert!(warnings.try_iter().all(|name| name != "long_ttl"));

@@ -4,10 +4,9 @@
 //! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::net::SocketAddr;
-use std::sync::mpsc;
 use std::time::Duration;
 
-use quorlock::{Client, ClientBuilder, Event, EventKind, RestartGuard, blocking};
+use quorlock::{Client, ClientBuilder, RestartGuard, blocking};
 use quorlock_test_support::{CodeBlock, Proxy, Server, ServerKind, eventually};
 
 use crate::helpers::{LONG, patient, patient_with_ttl, within};
@@ -147,15 +146,16 @@ fn restart_guard_prevents_overlap_if_sentinels_allow_only_the_address_query() {
     let group = Group::start(ServerKind::Valkey);
     restrict(&group, &["+sentinel|get-master-addr-by-name"]);
     let guarded = || {
-        let builder = patient_with_ttl(Duration::from_secs(3)).restart_guard(RestartGuard::On);
+        let builder = patient_with_ttl(Duration::from_secs(3));
         connect(builder, &group.url(RESTRICTED))
     };
     let warns = |client: &blocking::Client| {
         let warnings = client.health().expect("a report").warnings;
         warnings.iter().any(|one| one.name() == "sentinel_acl")
     };
-    assert!(warns(&connect(patient(), &group.url(RESTRICTED))));
-    assert!(!warns(&connect(patient(), &group.url(""))));
+    let unguarded = || patient().restart_guard(RestartGuard::Off);
+    assert!(warns(&connect(unguarded(), &group.url(RESTRICTED))));
+    assert!(!warns(&connect(unguarded(), &group.url(""))));
     let old = guarded();
     let first = old.mutex("a").acquire(within(10_000)).expect("free");
     start_failover(&group);
@@ -334,7 +334,7 @@ fn dead_sentinel_is_reported_and_does_not_stop_locking() {
 
 #[test]
 #[ignore = "long: slow"]
-fn restart_guard_applies_by_default_if_a_running_sentinel_cannot_be_watched() {
+fn sentinel_that_cannot_be_watched_is_reported_and_its_failover_keeps_locks() {
     let group = Group::start(ServerKind::Valkey);
     restrict(
         &group,
@@ -366,10 +366,6 @@ fn restart_guard_applies_by_default_if_a_running_sentinel_cannot_be_watched() {
         client.mutex("new").try_acquire(()).expect_err("guarded");
         guard.extend().expect("the new primary has the key");
     }
-    // A client that lists every sentinel needs neither discovery nor the guard.
-    let complete = connect(builder(), &group.url(RESTRICTED));
-    let guard = complete.mutex("new").acquire(within(10_000)).expect("free");
-    guard.release().expect("held");
 }
 
 #[test]
@@ -422,37 +418,4 @@ fn client_follows_its_url_to_new_sentinels_while_the_old_ones_keep_running() {
         locks_on(&new.primary)
     });
     assert_no_grant_is_lost_by(&new, &url_of(balancer.addr(), ""), &client);
-}
-
-#[test]
-#[ignore = "long: slow"]
-fn missing_discovery_permission_is_named_if_it_turns_the_restart_guard_on() {
-    let group = Group::start(ServerKind::Valkey);
-    restrict(
-        &group,
-        &["+sentinel|get-master-addr-by-name", "+sentinel|master"],
-    );
-    // The remaining sentinels still count the removed one.
-    group.sentinels[0].kill();
-    let [first, second] = [1, 2].map(|index| group.sentinels[index].addr());
-    let (sender, warnings) = mpsc::channel();
-    let builder = patient().ttl(Duration::from_secs(3600));
-    let builder = builder.on_event(move |event: &Event| {
-        if event.kind == EventKind::Warned && event.detail == "sentinel_unwatched" {
-            let _ = sender.send(event.cause.clone());
-        }
-    });
-    let client = connect(
-        builder,
-        &format!("redis+sentinel://{first},{second}/main{RESTRICTED}"),
-    );
-    let _guard = client.mutex("a").acquire(within(10_000)).expect("free");
-    let message = warnings.recv_timeout(LONG).expect("a warning");
-    assert!(message.contains("+sentinel|sentinels"), "{message}");
-    start_failover(&group);
-    eventually(LONG, "the new primary is guarded", || {
-        warning(&client, "guarded").is_some()
-    });
-    let error = client.mutex("b").try_acquire(()).expect_err("guarded");
-    assert!(error.to_string().contains("+sentinel|sentinels"), "{error}");
 }

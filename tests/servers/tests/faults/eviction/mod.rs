@@ -1,0 +1,6 @@
+//! Tests locks and jobs on servers that evict keys. `cache` contains shared code and no tests.
+
+pub(crate) mod cache;
+mod copies;
+mod policies;
+mod remedies;
