@@ -272,7 +272,7 @@ tests:
           - exp_labels: { job: shop, severity: info }
             exp_annotations:
               summary: "A lock server of shop is new or restarted without its data"
-              description: "The server does not vote until its earlier locks have expired. Do not restart another server yet."
+              description: "The server does not vote until its earlier locks have expired or were written back. Do not restart another server yet."
       - eval_time: 35m
         alertname: QuorlockNodeLostData
         exp_alerts: []

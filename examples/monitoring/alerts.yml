@@ -184,4 +184,4 @@ groups:
           severity: info
         annotations:
           summary: "A lock server of {{ $labels.job }} is new or restarted without its data"
-          description: "The server does not vote until its earlier locks have expired. Do not restart another server yet."
+          description: "The server does not vote until its earlier locks have expired or were written back. Do not restart another server yet."
