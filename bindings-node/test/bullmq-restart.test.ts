@@ -25,7 +25,7 @@ async function copyData(from: Server, to: Server): Promise<void> {
   await Promise.all([source.quit(), target.quit()])
 }
 
-describe('a restart of the only lock server', { concurrency: true }, () => {
+void describe('a restart of the only lock server', { concurrency: true }, () => {
   for (const keepsData of [true, false]) {
     test(`runs each job once ${keepsData ? 'with' : 'without'} its data`, long('slow'), async (t) => {
       const [[broker], [first], [second]] = await Promise.all([
