@@ -27,42 +27,50 @@ async function copyData(from: Server, to: Server): Promise<void> {
 
 void describe('a restart of the only lock server', { concurrency: true }, () => {
   for (const keepsData of [true, false]) {
-    test(`runs each job once ${keepsData ? 'with' : 'without'} its data`, long('slow'), async (t) => {
-      const [[broker], [first], [second]] = await Promise.all([
-        startServers(1),
-        startServers(1),
-        startServers(1),
-      ])
-      const relay = new Relay(first.port)
-      const client = new Client(`redis://127.0.0.1:${await relay.listen()}`)
-      const connection = { host: '127.0.0.1', port: broker.port }
-      const queue = new Queue<Locked<{ id: number }>>('payments', { connection })
-      for (const id of IDS) await addLocked(queue, client.once(`pay:${id}`, 600_000), 'pay', { id })
+    test(
+      `runs each job once ${keepsData ? 'with' : 'without'} its data`,
+      long('slow'),
+      async (t) => {
+        const [[broker], [first], [second]] = await Promise.all([
+          startServers(1),
+          startServers(1),
+          startServers(1),
+        ])
+        const relay = new Relay(first.port)
+        const client = new Client(`redis://127.0.0.1:${await relay.listen()}`)
+        const connection = { host: '127.0.0.1', port: broker.port }
+        const queue = new Queue<Locked<{ id: number }>>('payments', { connection })
+        for (const id of IDS)
+          await addLocked(queue, client.once(`pay:${id}`, 600_000), 'pay', { id })
 
-      const runs: number[] = []
-      const processor = lockedProcessor<{ id: number }, undefined>(client, async (job, _, signal) => {
-        runs.push(job.data.id)
-        return sleep(400, undefined, { signal })
-      })
-      const worker = new Worker('payments', processor, { connection, concurrency: 4 })
-      t.after(async () => {
-        await Promise.all([worker.close(), queue.close()])
-        await client.close()
-        await Promise.all([broker, first, second].map((server) => server.stop()))
-      })
+        const runs: number[] = []
+        const processor = lockedProcessor<{ id: number }, undefined>(
+          client,
+          async (job, _, signal) => {
+            runs.push(job.data.id)
+            return sleep(400, undefined, { signal })
+          },
+        )
+        const worker = new Worker('payments', processor, { connection, concurrency: 4 })
+        t.after(async () => {
+          await Promise.all([worker.close(), queue.close()])
+          await client.close()
+          await Promise.all([broker, first, second].map((server) => server.stop()))
+        })
 
-      await waitUntil('jobs are running', () => runs.length >= 10)
-      relay.cut()
-      await Promise.all([sleep(1_000), keepsData && copyData(first, second)])
-      relay.target = second.port
+        await waitUntil('jobs are running', () => runs.length >= 10)
+        relay.cut()
+        await Promise.all([sleep(1_000), keepsData && copyData(first, second)])
+        relay.target = second.port
 
-      const ended = () => queue.getJobCountByTypes('completed', 'failed')
-      await waitUntil('all jobs have ended', async () => (await ended()) === IDS.length, 120_000)
-      assert.equal(await queue.getFailedCount(), 0)
-      assert.deepEqual(
-        runs.sort((a, b) => a - b),
-        IDS,
-      )
-    })
+        const ended = () => queue.getJobCountByTypes('completed', 'failed')
+        await waitUntil('all jobs have ended', async () => (await ended()) === IDS.length, 120_000)
+        assert.equal(await queue.getFailedCount(), 0)
+        assert.deepEqual(
+          runs.sort((a, b) => a - b),
+          IDS,
+        )
+      },
+    )
   }
 })
