@@ -24,7 +24,7 @@ impl Acquisition {
         }
         let turn = match local_waiter.try_turn() {
             Some(turn) => turn,
-            None => match self.until_deadline(local_waiter.turn()).await? {
+            None => match boxed(|| self.until_deadline(local_waiter.turn())).await? {
                 Some(turn) => turn,
                 None => return boxed(|| self.time_out_locally(local_waiter)).await,
             },
