@@ -216,6 +216,8 @@ async def sweep_on(
     describer, ports = Describer(options.root, servers[1]), [server.port for server in servers]
     sweep = Sweep(options, describer.name_scripts)
     nodes = [Redis.from_url(server.url, socket_timeout=None) for server in servers[1:]]
+    # If a trial with one node came first, the other servers would seem to have lost their data.
+    await asyncio.gather(*(node.set("quorlock:marker", "o before - 1 0 0 -") for node in nodes))
     brokers = [
         Redis.from_url(f"{servers[0].url}/{n}", socket_timeout=None) for n in range(options.jobs)
     ]
