@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -215,8 +216,7 @@ impl Calls {
         placement: Placement,
         mut pending: Pending<T>,
     ) -> Pending<T> {
-        let token = self.nodes.env.tasks.token();
-        let task = Box::pin(task.map(move |()| drop(token)));
+        let task = self.counted(task);
         match placement {
             Placement::Engine => {
                 self.nodes.env.spawner.spawn(task);
@@ -230,6 +230,17 @@ impl Calls {
             }
         }
         pending
+    }
+
+    /// Moves `task` to the heap, and counts it as running work. This is a separate stack frame, so that its copies of
+    /// the task are gone when the caller's thread runs the task.
+    #[inline(never)]
+    fn counted(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let token = self.nodes.env.tasks.token();
+        Box::pin(task.map(move |()| drop(token)))
     }
 }
 
