@@ -3,6 +3,7 @@
 //! The engine acquires the job's lock, the program's callback does the work, and the engine then ends the job.
 
 use std::ffi::{c_char, c_int, c_void};
+use std::sync::atomic::Ordering::Relaxed;
 
 use engine::{ErrorKind, Ticket};
 
@@ -24,8 +25,9 @@ pub type ReturnedStatus = c_int;
 /// job's lock, and returns one of these values:
 ///
 /// - `QUORLOCK_OK`: the work has succeeded.
-/// - `QUORLOCK_ALREADY_DONE`, as from `quorlock_guard_fence`: an earlier transaction did the work. The
-///   job is completed too. Return this status only if none of the job's work is left.
+/// - `QUORLOCK_ALREADY_DONE` from `quorlock_guard_fence`, if its job ID is the name of the job's run-once
+///   lock: an earlier transaction did the whole job, so the job is completed too. With any other ID, the
+///   job fails, because it may have more work. Skip that transaction and continue instead.
 /// - Any other value: the work has failed. Use `QUORLOCK_CANCELLED` for your program's own errors.
 ///
 /// `guard` is valid until the callback returns, and you do not need to free it. The result decides how
@@ -111,9 +113,9 @@ pub unsafe extern "C" fn quorlock_client_handle(
         // SAFETY: the caller guarantees that `work` accepts `user_data`.
         let (entry, status) = lend_guard(guard, client, |guard| unsafe { work(guard, user_data) })?;
         out.set(true);
-        let has_succeeded = [Status::QUORLOCK_OK, Status::QUORLOCK_ALREADY_DONE]
-            .iter()
-            .any(|success| *success as c_int == status);
+        let is_repeated = (entry.is_job_repeated.as_ref()).is_some_and(|flag| flag.load(Relaxed));
+        let has_succeeded = status == Status::QUORLOCK_OK as c_int
+            || status == Status::QUORLOCK_ALREADY_DONE as c_int && is_repeated;
         let ended = entry.guard.start_end_job(has_succeeded).wait();
         let work_error = CallError::take_last();
         if !has_succeeded {

@@ -2,8 +2,9 @@
 
 use std::ffi::{CStr, c_char, c_void};
 use std::ptr;
+use std::sync::atomic::Ordering;
 
-use engine::{Dialect, FenceOptions};
+use engine::{Dialect, Error, ErrorKind, FenceOptions};
 
 use crate::boundary::boundary;
 use crate::c_string::to_c_string;
@@ -90,14 +91,21 @@ pub unsafe extern "C" fn quorlock_guard_fence_with(
         if let Some(check) = read("snapshot", snapshot)? {
             options = options.snapshot(check.parse()?);
         }
-        if let Some(id) = read("done", done)? {
+        let (done, unless_done) = (read("done", done)?, read("unless_done", unless_done)?);
+        if let Some(id) = done {
             options = options.done(id);
         }
-        if let Some(id) = read("unless_done", unless_done)? {
+        if let Some(id) = unless_done {
             options = options.unless_done(id);
         }
         let mut fence = entry.guard.start_fence(options)?;
-        while let Some(statement) = fence.next_statement()? {
+        let record_repeat = |error: &Error| {
+            if let (ErrorKind::AlreadyDone, Some(flag)) = (error.kind(), &entry.is_job_repeated) {
+                let is_name = done.or(unless_done) == Some(entry.guard.resource());
+                flag.store(entry.guard.is_once() && is_name, Ordering::Relaxed);
+            }
+        };
+        while let Some(statement) = fence.next_statement().inspect_err(record_repeat)? {
             let sql = to_c_string(&statement);
             // SAFETY: the caller guarantees that `execute` accepts `user_data`.
             let message = unsafe { execute(sql.as_ptr(), user_data) };

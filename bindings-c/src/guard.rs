@@ -4,6 +4,7 @@
 //! downgrade), `once.rs` (complete and abandon), `publish.rs` (publish) and `ticket.rs` (detach).
 
 use std::ffi::{CString, c_char, c_void};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use engine::{ErrorKind, FencingToken, Process, span_from_ms};
@@ -22,8 +23,8 @@ use crate::status::Status;
 use crate::wait::wait;
 
 /// A held lock. By default the library renews the lock in the background until it is released, handed
-/// over with `quorlock_guard_publish` or `quorlock_guard_detach`, or lost. Reaching `hold_max_ms`
-/// (default: 1 hour) counts as a loss.
+/// over with `quorlock_guard_publish` or `quorlock_guard_detach`, or lost. Reaching `hold_max_ms`,
+/// if you set it, counts as a loss.
 ///
 /// A lock can be lost at any time, so call `quorlock_guard_check` before each step that needs it.
 ///
@@ -52,6 +53,9 @@ pub(crate) struct GuardEntry {
     /// Created on first use, so that guards without loss callbacks or waiters do not need it.
     watch: OnceLock<Arc<LossWatch>>,
     pub(crate) unconfirmed: UnconfirmedNodes,
+    /// Whether the last ID that a fence found to be done stands for the whole job. Only the guards of
+    /// `quorlock_client_handle` share this flag.
+    pub(crate) is_job_repeated: Option<Arc<AtomicBool>>,
 }
 
 impl GuardEntry {
@@ -65,6 +69,7 @@ impl GuardEntry {
             resources: OnceLock::new(),
             watch: OnceLock::new(),
             unconfirmed: UnconfirmedNodes::default(),
+            is_job_repeated: None,
         }
     }
 
@@ -107,6 +112,7 @@ pub(crate) fn lend_guard<T>(
 ) -> Result<(Arc<Live<GuardEntry>>, T), Box<CallError>> {
     let mut entry = GuardEntry::new(guard, Some(client));
     entry.is_lent = true;
+    entry.is_job_repeated = Some(Arc::default());
     let handle: *mut GuardHandle = GUARDS.insert(entry)?;
     let entry = guard_of(handle)?;
     let result = work(handle);
@@ -313,7 +319,9 @@ pub unsafe extern "C" fn quorlock_guard_reenter(
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let entry = guard_of(guard)?;
-        out.set(guard_handle(entry.guard.reenter()?, entry.client.clone())?);
+        let mut inner = GuardEntry::new(entry.guard.reenter()?, entry.client.clone());
+        inner.is_job_repeated = entry.is_job_repeated.clone();
+        out.set(GUARDS.insert(inner)?);
         Ok(())
     })
 }
@@ -352,13 +360,15 @@ pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
 /// Releases the lock on all nodes. Blocks for up to `node_timeout_ms`. Calling it again returns the
 /// same result.
 ///
-/// For a guard from `quorlock_client_adopt` or `quorlock_once_begin`, releasing also marks the job as
-/// done, even if the lock was already lost. If the work failed, call `quorlock_guard_abandon` instead.
+/// Releasing never marks a job as done, because it cannot know whether the work has succeeded. Call
+/// `quorlock_guard_complete` for that.
 ///
 /// `result_out` may be NULL. If the lock had expired or too few nodes replied, the call still
 /// returns `QUORLOCK_OK`, and `result_out` reports the problem.
 ///
 /// Errors:
+/// - `QUORLOCK_INVALID_ARGUMENT`: the guard belongs to a run-once job or a schedule, and was neither
+///   completed nor abandoned. The lock is free, and the job can run again. Only the first call fails.
 /// - `QUORLOCK_NOT_HELD`: the lock was handed over with `quorlock_guard_publish` or
 ///   `quorlock_guard_detach`.
 /// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.

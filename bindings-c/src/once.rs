@@ -143,21 +143,21 @@ pub(crate) unsafe fn once(
     Ok(entry.client.once(name, retention))
 }
 
-/// Releases the lock like `quorlock_guard_release`, but returns an error unless a majority of nodes
-/// recorded the job as done. Use it for a guard from `quorlock_once_begin`, `quorlock_schedule_begin`
-/// or `quorlock_client_adopt`.
+/// Releases the lock and records its job as done. Returns an error unless a majority of nodes confirms
+/// that. Use it for a guard from `quorlock_once_begin`, `quorlock_schedule_begin` or
+/// `quorlock_client_adopt`.
 ///
 /// Blocks for up to `node_timeout_ms`. For a run-once job, if too few nodes respond, this call
 /// keeps waiting for them until the lock's TTL has passed.
 ///
 /// If the lock has other guards (`quorlock_guard_reenter`), nothing is recorded yet. The job is
-/// recorded as done only if the last remaining guard is completed or released.
+/// recorded as done only if the last remaining guard is completed.
 ///
 /// Errors:
 /// - `QUORLOCK_LEASE_LOST`: the lock was lost first. The job is not marked as done, and may run again.
 /// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes confirmed in time, so the job may run again. The
 ///   library keeps retrying in the background.
-/// - The errors of `quorlock_guard_release`.
+/// - `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`: as for `quorlock_guard_release`.
 ///
 /// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: you can call this
 /// function from any thread.

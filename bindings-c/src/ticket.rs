@@ -214,7 +214,7 @@ pub unsafe extern "C" fn quorlock_ticket_read(
 /// The guard has a new, larger fencing token and is renewed like any other lock. It uses `ttl_ms` from
 /// `options`, or else the client's TTL. `options` may be NULL.
 ///
-/// For a ticket from `quorlock_once_publish`, completing or releasing the guard records the run-once job
+/// For a ticket from `quorlock_once_publish`, completing the guard records the run-once job
 /// as done. If that job is already done, the call fails with the ticket state `spent`.
 ///
 /// ```c

@@ -60,7 +60,7 @@ impl NativeGuard {
         self.guard.mark_failed();
     }
 
-    /// Returns true if releasing this lock records a once-only job as done.
+    /// Returns true if completing this guard records a run-once job as done.
     #[napi]
     pub fn is_once(&self) -> bool {
         self.guard.is_once()
@@ -188,6 +188,27 @@ impl NativeGuard {
             bridge.link.begin(&env, id, pending, Answer::Released);
         }
         is_complete
+    }
+
+    /// Releases the lock after work that has succeeded, and records its job as done. Returns the same as `release`.
+    #[napi]
+    pub fn finish(&self, env: Env, bridge: &Bridge, id: i64) -> bool {
+        let pending = self.guard.start_finish();
+        let is_complete = is_release_complete(&self.guard);
+        if !is_complete {
+            bridge.link.begin(&env, id, pending, Answer::Released);
+        }
+        is_complete
+    }
+
+    #[napi]
+    pub fn begin_work(&self) {
+        self.guard.begin_work();
+    }
+
+    #[napi]
+    pub fn leave_to_expire(&self) {
+        self.guard.leave_to_expire();
     }
 
     #[napi]

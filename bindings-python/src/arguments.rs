@@ -6,12 +6,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDelta, PyDict, PyFloat, PyInt, PyString};
 use quorlock::option_schema::{OptionKind, OptionSpec, OptionValue};
 use quorlock::{AcquireOptions, ClientBuilder, Error, PublishOptions, Result, span_from_seconds};
 
-use crate::errors::Raising;
+use crate::errors::{Raised, Raising};
 
 /// Converts a `str`. Rejects lone surrogates, which have no UTF-8 encoding.
 pub(crate) fn text(field: &str, value: &Bound<'_, PyAny>) -> Result<String> {
@@ -99,29 +100,39 @@ pub(crate) fn count<T: TryFrom<u64>>(field: &str, value: &Bound<'_, PyAny>) -> R
         })
 }
 
-/// Converts an iterable of node URLs. Rejects a `str` or `dict`, whose iteration is never what the caller meant.
-pub(crate) fn nodes(value: &Bound<'_, PyAny>) -> Result<Vec<String>> {
-    let not_iterable = || wrong_type("nodes", "a list of URLs", value);
-    if value.is_instance_of::<PyString>() || value.is_instance_of::<PyDict>() {
-        return Err(not_iterable());
-    }
-    let mut urls = Vec::new();
-    for (index, url) in value.try_iter().map_err(|_| not_iterable())?.enumerate() {
-        let url = url.map_err(|_| not_iterable())?;
-        urls.push(text(&format!("nodes[{index}]"), &url)?);
-    }
-    Ok(urls)
+/// Converts an iterable of node URLs.
+pub(crate) fn nodes(value: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
+    let url = |index, url: &Bound<'_, PyAny>| text(&format!("nodes[{index}]"), url);
+    strings("nodes", "a list of URLs", value, url)
 }
 
-/// Converts an iterable of lock names. Rejects a `str` or `dict`.
-pub(crate) fn names(value: &Bound<'_, PyAny>) -> Result<Vec<String>> {
-    let not_iterable = || wrong_type("names", "a list of str", value);
+/// Converts an iterable of lock names.
+pub(crate) fn names(value: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
+    strings("names", "a list of str", value, |_, one| name("names", one))
+}
+
+/// Converts each item of an iterable, and passes on the iterable's own exception. Rejects a `str` or `dict`, whose
+/// iteration is never what the caller meant.
+fn strings(
+    field: &str,
+    expected: &str,
+    value: &Bound<'_, PyAny>,
+    convert: impl Fn(usize, &Bound<'_, PyAny>) -> Result<String>,
+) -> PyResult<Vec<String>> {
+    let not_iterable = || PyErr::from(Raised::from(wrong_type(field, expected, value)));
     if value.is_instance_of::<PyString>() || value.is_instance_of::<PyDict>() {
         return Err(not_iterable());
     }
-    let names = value.try_iter().map_err(|_| not_iterable())?;
-    names
-        .map(|one| name("names", &one.map_err(|_| not_iterable())?))
+    let items = match value.try_iter() {
+        Err(error)
+            if error.is_instance_of::<PyTypeError>(value.py()) && !value.hasattr("__iter__")? =>
+        {
+            Err(not_iterable())
+        }
+        items => items,
+    };
+    (items?.enumerate())
+        .map(|(index, item)| Ok(convert(index, &item?).map_err(Raised::from)?))
         .collect()
 }
 

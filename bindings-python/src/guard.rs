@@ -122,7 +122,7 @@ impl NativeGuard {
         self.guard.mark_failed();
     }
 
-    /// Returns whether releasing the lock marks a run-once job as done.
+    /// Returns whether completing the guard marks a run-once job as done.
     #[getter]
     fn is_once(&self) -> bool {
         self.guard.is_once()
@@ -204,6 +204,21 @@ impl NativeGuard {
         let mut call = NativeCall::start(|| self.guard.start_release());
         call.is_handover = self.guard.was_handed_over();
         call
+    }
+
+    /// Releases the lock after work that has succeeded, and records its job as done.
+    fn finish(&self) -> NativeCall {
+        let mut call = NativeCall::start(|| self.guard.start_finish());
+        call.is_handover = self.guard.was_handed_over();
+        call
+    }
+
+    fn begin_work(&self) {
+        self.guard.begin_work();
+    }
+
+    fn leave_to_expire(&self) {
+        self.guard.leave_to_expire();
     }
 
     fn complete(&self) -> NativeCall {

@@ -25,6 +25,9 @@ use crate::timestamp;
 /// How long the nodes may be unavailable when the process starts. It equals the default wait of other locks.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
+/// The default window, because cron starts commands at whole minutes.
+const CRON_WINDOW: Duration = Duration::from_secs(60);
+
 /// The first and the longest pause between two checks of a run that is in progress on another machine.
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -40,14 +43,12 @@ pub(crate) fn from_flags(client: &Client, arguments: &Run) -> Result<Option<Sche
         .command(checksum(&arguments.command))
         .takeover(!flags.no_takeover)
         .retry_failed(flags.retry_failed);
-    if let Some(window) = window {
-        if flags.due.is_some() {
-            let message = "--due cannot be used with a WINDOW, because both identify the firing. With --due, write \
+    if window.is_some() && flags.due.is_some() {
+        let message = "--due cannot be used with a WINDOW, because both identify the firing. With --due, write \
                            --scheduled without a value";
-            return Err(Failure::new(exit::USAGE, message));
-        }
-        schedule = schedule.window(window);
+        return Err(Failure::new(exit::USAGE, message));
     }
+    schedule = schedule.window(window.unwrap_or(CRON_WINDOW));
     if let Some(retention) = flags.retention {
         schedule = schedule.retention(retention);
     }

@@ -102,7 +102,13 @@ impl Guard {
         self.inner.start_fence(options)
     }
 
-    /// Releases the lock, and marks its job as done if it has one.
+    /// Returns this guard for a function that keeps the lock even if the client is closed.
+    pub(super) fn for_work(&self) -> &Self {
+        self.inner.begin_work();
+        self
+    }
+
+    /// Releases the lock. Does not mark its job as done.
     ///
     /// # Errors
     /// Same as [`crate::Guard::release`]. Also returns `InvalidArgument` if you call this blocking method from an async
@@ -119,7 +125,7 @@ impl Guard {
         self.inner.reenter().map(Guard::new)
     }
 
-    /// Releases the lock, and returns an error unless a majority confirms the release.
+    /// Releases the lock and records its job as done. Returns an error unless a majority confirms that.
     ///
     /// # Errors
     /// Same as [`crate::Guard::complete`]. Also returns `InvalidArgument` if you call this blocking method from an

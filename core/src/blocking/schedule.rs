@@ -197,7 +197,7 @@ impl Firing {
         let Some(guard) = self.begin(options)? else {
             return Ok(None);
         };
-        let result = work(&guard, self.due());
+        let result = work(guard.for_work(), self.due());
         if result.is_err() {
             guard.mark_failed();
         }

@@ -35,8 +35,8 @@ pub use restart_guard::RestartGuard;
 pub use schema::{Calls, Constant, Language, OptionKind, OptionSpec, OptionValue};
 pub(crate) use schema::{OptionType, constant, row};
 pub use settings::{
-    DEFAULT_CLOSE_TIMEOUT, DEFAULT_NODE_TIMEOUT_MAX, DEFAULT_SILENCE_MAX, LeaseOptions,
-    due_from_ms, node_change_wait, retention_ms, span_from_ms, span_from_seconds,
+    DEFAULT_CLOSE_TIMEOUT, DEFAULT_NODE_TIMEOUT_MAX, LeaseOptions, due_from_ms, node_change_wait,
+    retention_ms, span_from_ms, span_from_seconds,
 };
 pub(crate) use settings::{RETENTION_MAX, SettingsBuilder};
 #[cfg(not(target_family = "wasm"))]

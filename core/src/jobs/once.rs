@@ -21,15 +21,17 @@ use crate::quorum::{
     no_quorum_message, retry_on_slow_nodes,
 };
 use crate::runtime::Pending;
-use crate::types::{InjectedBug, Keys, TicketId};
+use crate::types::{InjectedBug, Keys, TicketId, reject_missing_id};
 
 /// A job that runs once across all processes that use the same nodes and name. Create it with
 /// [`Client::once`](crate::Client::once).
 ///
-/// The job runs under the mutex of the same name. Releasing the guard records the job as done. If the guard is
+/// The job runs under the mutex of the same name. Completing the guard records the job as done. If the guard is
 /// abandoned, dropped or lost, or the process crashes, the next caller runs the job again. The nodes remember that the
-/// job is done for the `retention` that you passed to `Client::once`, counted from the release of the guard. The record
-/// survives data loss on a minority of nodes.
+/// job is done for the `retention` that you passed to `Client::once`, counted from the completion. The record survives
+/// data loss on a minority of nodes.
+///
+/// A name with a missing value, such as `payment:None` or `payment:`, cannot be run or published.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -41,7 +43,7 @@ use crate::types::{InjectedBug, Keys, TicketId};
 ///     match report.begin(()).await? {
 ///         Some(guard) => {
 ///             // Do the work here. Call guard.check() before each step.
-///             guard.release().await?;
+///             guard.complete().await?;
 ///         }
 ///         None => println!("already done"),
 ///     }
@@ -76,8 +78,8 @@ impl Once {
     /// Returns a guard if the caller should run the job, or `None` if the job is already done. If another caller is
     /// running the job, waits for that caller.
     ///
-    /// After the work, call [`Guard::release`] to record the job as done, or [`Guard::complete`] to also get an error
-    /// if that fails. Abandoning or dropping the guard lets another caller run the job. To run the job in a worker, use
+    /// After the work, call [`Guard::complete`] to record the job as done. Abandoning or dropping the guard lets another
+    /// caller run the job. [`Guard::release`] does that too, but returns an error. To run the job in a worker, use
     /// [`Once::publish`].
     /// Dropping the future cancels the call and leaves no lock behind.
     ///
@@ -125,13 +127,10 @@ impl Once {
     pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         let call = ("begin", Some(self.name()));
         let client = &self.mutex.client;
-        client.start_call(
-            call,
-            self.request(options),
-            |engine, (keys, lease_options)| {
-                engine.clone().calls.run(begin(engine, keys, lease_options))
-            },
-        )
+        let ready = reject_missing_id("name", self.name()).and_then(|()| self.request(options));
+        client.start_call(call, ready, |engine, (keys, lease_options)| {
+            engine.clone().calls.run(begin(engine, keys, lease_options))
+        })
     }
 
     /// Starts [`Once::is_done`] and returns its [`Pending`] result.

@@ -18,7 +18,7 @@ use crate::jobs::once::{Once, granted_too_late, is_done};
 use crate::locks::Lock;
 use crate::quorum::{Duplicate, Expiries, JobState, read_expiries};
 use crate::runtime::{CallStyle, Pending, forked_error};
-use crate::types::{InjectedBug, Ticket, TicketId};
+use crate::types::{InjectedBug, Ticket, TicketId, reject_missing_id};
 
 impl<K> Lock<K> {
     /// Acquires the lock, and passes it to a job that `send` delivers to a broker. Returns the result of `send`, or
@@ -76,7 +76,7 @@ impl Once {
     /// Passes the job to a worker, like [`Lock::publish`]. Returns `None` without calling `send` if the job is already
     /// queued, running or done.
     ///
-    /// The worker's release records the job as done. The job is then neither published nor run again during its
+    /// The worker's completion records the job as done. The job is then neither published nor run again during its
     /// retention, even if a ticket expired and a second job was published. If the worker abandons its guard, the job
     /// can be published again.
     ///
@@ -276,6 +276,9 @@ fn validate<K>(
     options: PublishOptions,
 ) -> Result<Publication> {
     let (request, mut lease) = lock.request(options.acquire.clone())?;
+    if retention.is_some() {
+        reject_missing_id("name", lock.name())?;
+    }
     lease.once_retention_ms = retention.map(retention_ms).transpose()?;
     options.resolve_ticket_ttl(lock.client.settings(), (&lease, lease.ttl), 0)?;
     Ok(Publication {

@@ -153,7 +153,7 @@ impl Lease {
     pub(super) fn auto_renews(&self, state: &State) -> bool {
         let is_requested =
             (state.offer.as_ref()).is_some_and(|offer| state.renewals < offer.renewals_max);
-        self.options.renew
+        state.is_renewed
             && state.renewals < self.options.renewals_max
             && (is_requested || !self.expires_in_send())
     }

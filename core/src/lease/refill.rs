@@ -127,7 +127,8 @@ impl Lease {
     fn write_back_ttl(&self) -> Ttl {
         let ttl = self.ttl();
         let rest = (self.remaining() + drift(ttl)).as_millis() as u64 + 1;
-        let rest = Ttl::from_millis(rest).ok().filter(|_| !self.options.renew);
+        let is_renewed = locked(&self.state).is_renewed;
+        let rest = Ttl::from_millis(rest).ok().filter(|_| !is_renewed);
         rest.map_or(ttl, |rest| rest.min(ttl))
     }
 

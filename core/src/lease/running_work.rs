@@ -3,6 +3,8 @@
 //! A lease can be lost before its deadline, for example by a break or by `hold_max`. The work may rely on that
 //! deadline, so a wrapper must not free the lock in reaction to the loss. A wrapper that can observe the end of the work
 //! keeps a share until then ([`Share::retain`]). Other wrappers use [`Share::keep_until_deadline`].
+//!
+//! Closing the client and the garbage collection of a guard must not free the lock of running work either.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,19 +17,51 @@ use crate::quorum::{LeaseStatus, Loss};
 use crate::runtime::{locked, run_user_callback};
 
 impl Share {
+    /// Notes that a function runs under this share until the share is given up.
+    pub(crate) fn begin_work(&self) {
+        let mut state = locked(&self.lease.state);
+        self.set_work(&mut state, self.outcome.get().is_none());
+    }
+
+    pub(super) fn set_work(&self, state: &mut State, is_work: bool) {
+        let was_work = self.is_work.swap(is_work, Ordering::Relaxed);
+        state.working_guards = state.working_guards + u32::from(is_work) - u32::from(was_work);
+        if was_work && self.lease.context.calls.check_open().is_err() {
+            self.lease.changed.notify_waiters();
+        }
+    }
+
+    /// Gives up this share. If it is the last share, stops renewal and keeps the keys until the deadline.
+    pub(crate) fn leave_to_expire(&self) {
+        let mut state = locked(&self.lease.state);
+        let is_last = state.guards == 1 && self.outcome.get().is_none();
+        state.is_renewed &= !is_last;
+        let is_lost = matches!(self.lease.reported_status(&state), LeaseStatus::Lost(_));
+        drop(state);
+        if is_last || is_lost {
+            self.keep_until_deadline();
+        }
+        self.abandon();
+    }
+
     /// Keeps the lease's keys until its current deadline, even if all guards are released. Closing the client still
     /// deletes the keys.
     pub(crate) fn keep_until_deadline(&self) {
         let Some(share) = self.retain() else {
             return;
         };
-        let deadline = locked(&self.lease.state).lease.deadline();
+        let mut state = locked(&self.lease.state);
+        share.set_work(&mut state, false);
+        let deadline = state.lease.deadline();
+        drop(state);
         let keeping = async move {
             let lease = &share.lease;
             loop {
                 let changed = lease.changed.notified();
                 let left = deadline.since(lease.context.nodes.env.now());
                 if left.is_zero() || lease.time_to_deadline().is_zero() {
+                    // Report an expiry before the share ends the lease.
+                    lease.status();
                     return;
                 }
                 drop(timeout(left, changed).await);
@@ -56,6 +90,30 @@ impl Lease {
             None if self.is_offered() => Duration::ZERO,
             None => state.lease.deadline().since(self.context.nodes.env.now()),
         }
+    }
+
+    /// Returns true if a function runs under this lease, and the lease still occupies its lock.
+    pub(crate) fn has_running_work(&self) -> bool {
+        let state = locked(&self.state);
+        state.working_guards > 0 && !self.time_to_deadline_of(&state).is_zero()
+    }
+
+    /// Waits for the running work of a closed client, and then frees the lock if the work has not released it.
+    pub(crate) async fn close_after_work(self: &Arc<Self>) {
+        loop {
+            let changed = self.changed.notified();
+            if !self.has_running_work() {
+                return self.close();
+            }
+            drop(timeout(self.time_to_deadline(), changed).await);
+        }
+    }
+
+    /// Frees the lock because the client is closed.
+    pub(crate) fn close(self: &Arc<Self>) {
+        // Report the loss first, because the holder may still be working under the lock.
+        self.lose_now(Loss::Closed);
+        self.end_unreleased();
     }
 
     /// Returns true if the guards report a loss although renewal continues. See [`LeaseContext::interrupt`].

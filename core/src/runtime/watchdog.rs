@@ -1,8 +1,8 @@
 //! A watchdog for the application's event loop.
 //!
-//! Leases are renewed on the engine thread, so a process with a deadlocked event loop would keep its locks until
-//! `hold_max`, the limit on how long a lock is held. The renewal task pings the loop through a [`Pulse`], and gives up
-//! the leases if the loop stops responding.
+//! Leases are renewed on the engine thread, so a process with a deadlocked event loop would keep its locks until it
+//! exits. If `silence_max` is set, the renewal task pings the loop through a [`Pulse`], and gives up the leases
+//! if the loop stops responding.
 
 use std::fmt;
 use std::sync::Arc;

@@ -56,7 +56,7 @@ impl Firing {
     /// [`Guard::complete_for`] with a short retention: a late replica could then run the firing again.
     ///
     /// The client's `wait` does not apply. Unless `options` has a `wait`, the call waits for as long as the firing can
-    /// start, up to 7 days. The default `hold_max` is 24 hours, unless the client has another value than 1 hour.
+    /// start, up to 7 days.
     ///
     /// # Errors
     /// Same as [`Lock::acquire`](crate::Lock::acquire). With takeover off, `QuorumUnavailable` can mean that some nodes
@@ -106,7 +106,7 @@ impl Firing {
 
     pub(super) fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
         let mutex = &self.mutex;
-        let (request, options) = mutex.request(options.for_schedule(mutex.client.settings()))?;
+        let (request, options) = mutex.request(options.for_schedule())?;
         let options = LeaseOptions {
             firing_ms: Some(self.plan.due_ms),
             // A local handover would skip the release that writes the record.

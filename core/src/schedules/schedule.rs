@@ -62,7 +62,7 @@ const EARLY_MAX_MS: u64 = 1000;
 #[derive(Clone)]
 pub struct Schedule {
     mutex: Mutex,
-    window: Duration,
+    window: Option<Duration>,
     takeover: bool,
     retention: Duration,
     overlap: Overlap,
@@ -85,7 +85,7 @@ impl Schedule {
     pub(crate) fn new(mutex: Mutex) -> Self {
         Schedule {
             mutex,
-            window: DEFAULT_WINDOW,
+            window: None,
             takeover: true,
             retention: DAY,
             overlap: Overlap::Wait,
@@ -97,13 +97,19 @@ impl Schedule {
     }
 
     /// Sets the window, from 10 ms to 31 days. Calls without a due time count as one firing if they fall into the same
-    /// window. Windows start at multiples of this duration in Unix time. Default: 1 minute.
+    /// window. Windows start at multiples of this duration in Unix time. A call without a due time requires this
+    /// setting, because the schedule cannot know your timer's period. Default for other calls: 1 minute.
     ///
     /// For an interval timer, use the interval. For a cron schedule, use more than a timer can be late, and no more
     /// than the shortest time between two firings.
     #[must_use]
     pub fn window(self, window: Duration) -> Self {
+        let window = Some(window);
         Schedule { window, ..self }
+    }
+
+    fn window_or_default(&self) -> Duration {
+        self.window.unwrap_or(DEFAULT_WINDOW)
     }
 
     /// Sets whether another replica runs a firing again if its runner dies or loses the lock. Default: `true`.
@@ -168,8 +174,9 @@ impl Schedule {
     /// `InvalidArgument` if the name or a setting is invalid.
     pub fn validate(&self) -> Result<()> {
         self.mutex.request(AcquireOptions::new())?;
-        check_duration("schedule.window_ms", self.window, WINDOW_MIN, WINDOW_MAX)?;
-        if !self.window.subsec_nanos().is_multiple_of(1_000_000) {
+        let window = self.window_or_default();
+        check_duration("schedule.window_ms", window, WINDOW_MIN, WINDOW_MAX)?;
+        if !window.subsec_nanos().is_multiple_of(1_000_000) {
             let message = "must be a whole number of milliseconds";
             return Err(Error::invalid("schedule.window_ms", message));
         }
@@ -186,7 +193,7 @@ impl Schedule {
     ///
     /// # Errors
     /// * `InvalidArgument` if a setting is invalid, `due` is more than the retention in the future, or the window
-    ///   that starts at `due` ended more than the retention ago.
+    ///   that starts at `due` ended more than the retention ago. Also if `due` is `None` and no window is set.
     /// * `Closed` if the client is closed.
     pub fn firing(&self, due: Option<SystemTime>) -> Result<Firing> {
         self.find_firing(due).map_err(|error| self.annotate(error))
@@ -219,7 +226,7 @@ impl Schedule {
                 true => 0,
                 false => now_ms.wrapping_sub(engine_ms) as i64,
             },
-            window: self.window,
+            window: self.window_or_default(),
             retention: self.retention,
             takeover: self.takeover,
             overlap: self.overlap,
@@ -237,6 +244,11 @@ impl Schedule {
 
     fn find_firing(&self, due: Option<SystemTime>) -> Result<Firing> {
         let mut firing = self.firing_now()?;
+        if due.is_none() && self.window.is_none() {
+            let message = "is required for a run without a due time, so that all replicas agree on the firing. Set it \
+                           to your timer's interval, or to one minute for a cron expression without seconds";
+            return Err(Error::invalid("schedule.window_ms", message));
+        }
         let now_ms = firing.plan.called_ms;
         let due_ms = due.map_or_else(|| self.window_start(now_ms), unix_millis);
         firing.plan.due_ms = due_ms;
@@ -256,7 +268,7 @@ impl Schedule {
 
     /// Returns the start of the window for a timer that fires at `now_ms`.
     fn window_start(&self, now_ms: u64) -> u64 {
-        let window_ms = millis(self.window);
+        let window_ms = millis(self.window_or_default());
         (now_ms + EARLY_MAX_MS.min(window_ms / 10)) / window_ms * window_ms
     }
 
@@ -264,14 +276,14 @@ impl Schedule {
     fn check_frequency(&self, now_ms: u64) -> Option<String> {
         let last_ms = self.history.last_call_ms.swap(now_ms, Ordering::Relaxed);
         // Jitter can put two firings of a correct interval timer into one window, but hardly this close together.
-        let is_too_soon = now_ms.abs_diff(last_ms) < millis(self.window) * 3 / 4
+        let is_too_soon = now_ms.abs_diff(last_ms) < millis(self.window_or_default()) * 3 / 4
             && self.window_start(last_ms) == self.window_start(now_ms);
         (is_too_soon && !self.history.has_warned.swap(true, Ordering::Relaxed)).then(|| {
             format!(
                 "the schedule {:?} was called twice within its window of {} s, and runs only once in each window. If \
                  its timer fires more often, set the window to the timer's period",
                 self.name(),
-                self.window.as_secs_f64()
+                self.window_or_default().as_secs_f64()
             )
         })
     }

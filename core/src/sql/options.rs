@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::error::{Error, Result};
 use crate::sql::dialect::Dialect;
-use crate::types::KEY_BYTES_MAX;
+use crate::types::{KEY_BYTES_MAX, reject_missing_id};
 
 /// The options of [`Guard::start_fence`](crate::Guard::start_fence).
 #[derive(Debug, Clone, Default)]
@@ -67,7 +67,8 @@ impl FenceOptions {
         self.done.as_deref().or(self.unless_done.as_deref())
     }
 
-    pub(crate) fn validate(&self) -> Result<()> {
+    /// Validates the options for the lock `name`.
+    pub(crate) fn validate(&self, name: &str) -> Result<()> {
         let field = match (&self.done, &self.unless_done) {
             (Some(_), Some(_)) => {
                 let message = "cannot be combined with done, which also tests the ID";
@@ -81,6 +82,8 @@ impl FenceOptions {
                 let message = format!("must be a job ID of 1 to {KEY_BYTES_MAX} bytes");
                 Err(Error::invalid(field, message))
             }
+            // A queued job can have such a name, and must still run.
+            Some(id) if id != name => reject_missing_id(field, id),
             _ => Ok(()),
         }
     }
