@@ -13,7 +13,7 @@ import { deferredIterable } from './deferred/iterators.js'
 import { has, onAllFinished, Progress, type Deferred } from './deferred/progress.js'
 import { DEPTH_MAX } from './deferred/unstarted.js'
 import { deferredResponse, deferredWebStream, FETCHED_UNREAD_MS } from './deferred/web-streams.js'
-import { invalid, NotHeldError } from './errors.js'
+import { invalid, InvalidArgumentError, NotHeldError } from './errors.js'
 import { rejectUnawaitedFence } from './fence.js'
 import type { Guard } from './guard.js'
 import { warnOnce } from './warnings.js'
@@ -134,6 +134,7 @@ export async function runToCompletion<T>(
   work: () => T | PromiseLike<T>,
   options: ResultOptions,
 ): Promise<T> {
+  guard?.beginWork()
   guard?.client.onWork?.(guard)
   const result = await Result.of(work, options)
   const parts: Progress[] = []
@@ -159,9 +160,11 @@ export async function runToCompletion<T>(
       : await new Promise<Error | undefined>((resolve) => {
           onAllFinished(parts, resolve)
         })
-  const keptError = guard?.hasKeptWork === true ? await guard.keptWork() : undefined
+  const [keptError] = guard?.hasKeptWork === true ? await guard.keptErrors() : []
   const error = ownError ?? keptError ?? unreadError
   if (error !== undefined) throw error
+  // A rejected `release()` has abandoned the job. The job must fail even if the work has caught that error.
+  if (guard?.released !== undefined) await guard.released.catch(rethrowIfRejected)
   rejectUnawaitedFence(guard)
   return result.value
 }
@@ -255,7 +258,7 @@ function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOption
 
 function releaseAfter(guard: Guard, parts: readonly Progress[]): void {
   const release = (error: Error | undefined): void => {
-    if (error === undefined) guard.release().catch(() => undefined)
+    if (error === undefined) guard.finish().catch(() => undefined)
     else guard.abandon()
   }
   onAllFinished(parts, (error) => {
@@ -263,10 +266,14 @@ function releaseAfter(guard: Guard, parts: readonly Progress[]): void {
       release(error)
       return
     }
-    void guard.keptWork().then((keptError) => {
+    void guard.keptErrors().then(([keptError]) => {
       release(error ?? keptError)
     })
   })
+}
+
+function rethrowIfRejected(error: unknown): void {
+  if (error instanceof InvalidArgumentError) throw error
 }
 
 function warnNotLocked(message: string): void {

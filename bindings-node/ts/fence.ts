@@ -5,6 +5,7 @@ import { SharedMap } from './copies.js'
 import { recordRepeat } from './done-ids.js'
 import { AlreadyDoneError, errorOf, invalid } from './errors.js'
 import * as input from './input.js'
+import { doneIdOf } from './names.js'
 import { warnOnce } from './warnings.js'
 
 /** Options of `Guard.fence()` and `Guard.fenceSync()`. */
@@ -13,7 +14,8 @@ export interface FenceOptions {
   readonly dialect?: 'postgresql' | 'mysql' | 'sqlite' | undefined
   /**
    * A job ID of at most 1,024 bytes to record in the same transaction, such as `charge:${orderId}`. Use an ID that is
-   * the same for every attempt of the job, and pass it only to the job's last fence.
+   * the same for every attempt of the job, and pass it only to the job's last fence. An ID with a missing value, such as
+   * `charge:undefined`, is rejected.
    */
   readonly done?: string | undefined
   /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
@@ -161,8 +163,8 @@ function* statementsOf(
     dialect: input.string('fence.dialect', dialect),
     snapshot: input.optionalString('fence.snapshot', given.snapshot),
   }
-  const done = input.optionalString('fence.done', given.done)
-  const unlessDone = input.optionalString('fence.unless_done', given.unlessDone)
+  const done = doneIdOf('fence.done', given.done)
+  const unlessDone = doneIdOf('fence.unless_done', given.unlessDone)
   if ('done' in given && done === undefined && unlessDone === undefined)
     warnOnce('QUORLOCK_FENCE', UNDEFINED_ID)
   const last = { ...common, done, unlessDone }

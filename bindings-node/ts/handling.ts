@@ -7,8 +7,8 @@
 
 import { runToCompletion } from './deferred-results.js'
 import { runUnstarted } from './deferred/unstarted.js'
-import { repeatsNameOf, warnOfSkippedJob } from './done-ids.js'
-import { AlreadyDoneError, invalid, InvalidArgumentError } from './errors.js'
+import { endDuplicate, repeatsNameOf } from './done-ids.js'
+import { invalid, InvalidArgumentError } from './errors.js'
 import { hasUnawaitedFence } from './fence.js'
 import type { Guard } from './guard.js'
 import { hold, type InspectOptions, type Work } from './lock.js'
@@ -54,10 +54,8 @@ export function runJob<T>(guard: Guard, work: Work<T>, inspectResult = true): Pr
       const options = { field: WORK_FIELD, inspectResult, unreadAdvice: NOT_DONE }
       return await runToCompletion(guard, call, options)
     } catch (error) {
-      if (error instanceof AlreadyDoneError) {
-        if (!repeatsNameOf(error, guard)) warnOfSkippedJob(guard.resource, error)
-        const keptError = await guard.keptWork()
-        if (keptError !== undefined && !(keptError instanceof AlreadyDoneError)) throw keptError
+      if (repeatsNameOf(error, guard)) {
+        await endDuplicate(guard)
         return null
       }
       // `hold` throws this error again after it has recorded the job. A redelivery would repeat the transaction.

@@ -7,7 +7,7 @@
 
 import { invalid } from './errors.js'
 import { excerpt } from './excerpt.js'
-import { string, strings } from './input.js'
+import { optionalString, string, strings } from './input.js'
 
 /** A suspicious pattern, with its description and the advice for the error message. */
 
@@ -19,19 +19,24 @@ interface Rule {
 
 const MISSING = { problem: 'a missing value', advice: 'Check the value before you build the name' }
 
-/** Patterns that are always a mistake. */
-const INVALID_PATTERNS: readonly Rule[] = [
+/** The strings into which JavaScript converts many different values. */
+const SHARED_PATTERNS: readonly Rule[] = [
   {
     pattern: /\[object \w+\]/,
     problem: 'an object',
     advice: 'Use one of its properties, such as its id',
   },
+  { pattern: /\bInvalid Date\b/, problem: 'an invalid date', advice: MISSING.advice },
+]
+
+/** Patterns that are always a mistake. */
+const INVALID_PATTERNS: readonly Rule[] = [
+  ...SHARED_PATTERNS,
   {
     pattern: / GMT[+-]\d{4} \(/,
     problem: "a date in this machine's time zone",
     advice: 'Use toISOString()',
   },
-  { pattern: /\bInvalid Date\b/, problem: 'an invalid date', advice: MISSING.advice },
   // Match only a whole segment, because `undefined-behaviour` and `npm:is-undefined` are valid names.
   { pattern: /(^|[:/|#=,;&{}()[\]])(undefined|NaN)([:/|#=,;&{}()[\]]|$)/, ...MISSING },
 ]
@@ -73,14 +78,27 @@ export function namesOf(field: string, values: readonly unknown[]): string[] {
 /** Validates `value` as a lock name that a `key` function returned, and returns it. */
 export function computedNameOf(field: string, value: unknown): string {
   const name = string(field, value)
-  const rule = findMatch(COMPUTED_NAME_PATTERNS, name)
-  if (rule !== undefined) throw invalid(field, describe(rule, name))
+  rejectMatch(field, COMPUTED_NAME_PATTERNS, name)
   return name
 }
 
-/** Returns the mistake that `name` seems to contain, such as "a missing value". */
-export function describeMistake(name: string): string | undefined {
-  return findMatch(COMPUTED_NAME_PATTERNS, name)?.problem
+/** Validates `value` as the name of a run-once job, and returns it. The engine rejects the other missing values. */
+export function jobNameOf(field: string, value: unknown): string {
+  const name = string(field, value)
+  if (MAY_MATCH.test(name)) rejectMatch(field, INVALID_PATTERNS, name)
+  return name
+}
+
+/** Validates `value` as the optional job ID of a fence, and returns it. The engine rejects missing values. */
+export function doneIdOf(field: string, value: unknown): string | undefined {
+  const id = optionalString(field, value)
+  if (id !== undefined) rejectMatch(field, SHARED_PATTERNS, id)
+  return id
+}
+
+/** Returns the first `%s` or similar placeholder in `key`. A byte such as `%d0` and a word such as `10%off` do not count. */
+export function percentPlaceholderIn(key: string): string | undefined {
+  return /%[sdifjo](?![\p{L}\p{N}])/u.exec(key)?.[0]
 }
 
 let isWarned = false
@@ -88,8 +106,7 @@ let isWarned = false
 /** Throws if `name` is certainly a mistake. Warns, once per process, if it may be one. */
 function checkName(field: string, name: string): string {
   if (!MAY_MATCH.test(name)) return name
-  const rule = findMatch(INVALID_PATTERNS, name)
-  if (rule !== undefined) throw invalid(field, describe(rule, name))
+  rejectMatch(field, INVALID_PATTERNS, name)
   const suspicious = isWarned ? undefined : findMatch(SUSPICIOUS_PATTERNS, name)
   if (suspicious !== undefined) {
     isWarned = true
@@ -97,6 +114,11 @@ function checkName(field: string, name: string): string {
     process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_NAME_DOUBTFUL' })
   }
   return name
+}
+
+function rejectMatch(field: string, rules: readonly Rule[], name: string): void {
+  const rule = findMatch(rules, name)
+  if (rule !== undefined) throw invalid(field, describe(rule, name))
 }
 
 function findMatch(rules: readonly Rule[], name: string): Rule | undefined {

@@ -5,6 +5,7 @@ import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { shareClass } from './copies.js'
 import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
+import { endDuplicate, repeatsNameOf } from './done-ids.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { splitInspectOption, type InspectOptions, type Work } from './lock.js'
@@ -15,7 +16,7 @@ import { ticketTerms, type PublishingOptions, type Send } from './publishing.js'
  * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
  * with {@link Client.once}.
  *
- * The job runs under the mutex with its name. Releasing the guard records the job as done, and a majority of the nodes
+ * The job runs under the mutex with its name. Completing the guard records the job as done, and a majority of the nodes
  * keeps that record for `retentionMs`. If the guard is abandoned or lost, or the process crashes, the next caller runs
  * the job again.
  *
@@ -44,7 +45,8 @@ export class Once {
    * Acquires the job's lock, and returns its guard. Returns `null` if the job is already done. If another caller is
    * running the job, waits for the outcome.
    *
-   * Call `guard.complete()` or `guard.release()` after success, and `guard.abandon()` after a failure.
+   * Call `guard.complete()` after success, and `guard.abandon()` after a failure. Without either, `guard.release()`
+   * abandons the job and throws.
    *
    * @throws {LockTimeoutError} if another caller is still running the job after `waitMs`
    * @throws {LockContendedError} if another caller is running the job and `waitMs` is 0
@@ -60,7 +62,8 @@ export class Once {
 
   /**
    * Runs `work` unless the job is already done. The job is recorded as done if `work` returns. If `work` throws, the
-   * error is passed through and the next caller runs the job.
+   * error is passed through and the next caller runs the job. The exception is an `AlreadyDoneError` from a fence whose
+   * ID is the job's name: the job is then recorded as done, and the call returns `false`.
    *
    * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
    * The result itself is discarded. See docs/guides/return-values.md.
@@ -87,12 +90,17 @@ export class Once {
     const guard = await this.#begin(options)
     if (guard === null) return false
     try {
-      await runToCompletion(guard, () => work(guard, guard.signalFor(work)), {
-        field,
-        inspectResult,
-      })
+      let didRun = true
+      try {
+        const call = (): unknown => work(guard, guard.signalFor(work))
+        await runToCompletion(guard, call, { field, inspectResult })
+      } catch (error) {
+        if (!repeatsNameOf(error, guard)) throw error
+        await endDuplicate(guard)
+        didRun = false
+      }
       await guard.complete()
-      return true
+      return didRun
     } catch (error) {
       // Awaited, because a serverless function may be frozen as soon as this call rejects.
       await guard[Symbol.asyncDispose]().catch(() => undefined)
@@ -102,7 +110,8 @@ export class Once {
 
   /**
    * Publishes the job through `send`, unless it is queued, running or already done. Works like {@link Lock.publish}.
-   * The worker that adopts the ticket records the job as done when it releases its guard.
+   * The worker that adopts the ticket records the job as done when it completes its guard. If a plain mutex of the
+   * same name is held, the call waits for that mutex, for up to `acquire.waitMs`.
    *
    * If a ticket expires in the queue, the first job that a worker adopts with `relock` does the work, even if a newer
    * job is queued. The lock is not renewed during `send`, so a send that hangs blocks other publishers for one TTL.

@@ -12,10 +12,10 @@ import { warnOnce } from './warnings.js'
 /** Options of the ticket that `publish` creates. */
 export interface TicketOptions {
   /**
-   * How long the job keeps its lock while it waits for a worker, in milliseconds, from 10 ms to 24 h. Default: the
-   * lock's TTL, or ten minutes for a run-once lock. A value below the lock's TTL is raised to that TTL.
+   * How long the job keeps its lock while it waits for a worker, in milliseconds, from 10 ms to 24 h. Default: ten
+   * minutes. A value below the lock's TTL is raised to that TTL.
    *
-   * In `Once.publish`, the default doubles each time a ticket expires in the queue. See the client's `ticketTtlMaxMs`.
+   * The default doubles each time a ticket expires in the queue. See the client's `ticketTtlMaxMs`.
    */
   readonly ttlMs?: number | undefined
   /** How long the queue delays the job, in milliseconds. It is added to `ttlMs`, up to a total of 24 h. Default: 0. */
@@ -24,7 +24,10 @@ export interface TicketOptions {
 
 /** Options of a `publish` call that also acquires the lock. */
 export interface PublishingOptions<Options = AcquireOptions> extends TicketOptions {
-  /** The options for acquiring the lock. `waitMs` limits only the wait for another publisher that is still sending. */
+  /**
+   * The options for acquiring the lock. `waitMs` limits only the wait for another publisher that is still sending, and for
+   * a plain mutex with the name of a run-once job.
+   */
   readonly acquire?: Options | undefined
 }
 
@@ -54,7 +57,7 @@ export type SendMany<D, T> = (ticket: Ticket, data: D) => T | PromiseLike<T>
  * - `published`: the job was sent. `value` is the result of sending it.
  * - `held`: the job was not sent, because a job with this lock is queued or running.
  * - `done`: the job was not sent, because its run-once lock is done.
- * - `failed`: `error` has the reason. Publish the job again later.
+ * - `failed`: `error` has the reason. Publish the job again later. This status appears only in `PublishError.results`.
  */
 export type PublishResult<T> =
   | {

@@ -6,8 +6,7 @@ import type { NativeGuard, NativeSchedule, RunReport } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './deferred-results.js'
-import { describeSkippedJob } from './done-ids.js'
-import { AlreadyDoneError, errorOf, InternalError, invalid } from './errors.js'
+import { errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import type { InspectOptions } from './lock.js'
@@ -19,7 +18,7 @@ export interface ScheduleOptions {
   /**
    * Calls without `due` belong to the same firing if the clock is in the same window of this length, in milliseconds.
    * For an interval timer, set it to the interval. For a cron timer, it must not exceed the shortest time between two
-   * firings. From 10 ms to 31 days. Default: 60,000.
+   * firings. From 10 ms to 31 days. Calls without `due` require this option. For other calls, the default is 60,000.
    */
   readonly windowMs?: number | undefined
   /**
@@ -68,14 +67,14 @@ export function overlapOf(field: string, value: unknown): string | undefined {
 }
 
 /**
- * Options of one call of a {@link Schedule}. Two defaults differ from the client's: `waitMs` lasts until the firing is
- * older than `retentionMs`, and `holdMaxMs` is 24 h.
+ * Options of one call of a {@link Schedule}. Unlike the client's default, `waitMs` lasts until the firing is older than
+ * `retentionMs`.
  */
 export interface FiringOptions extends AcquireOptions {
   /**
    * The time for which the scheduler planned this firing. Pass a `Date`, milliseconds since the Unix epoch, or an ISO
    * 8601 string with `Z` or an offset. Every replica must pass the same time, so never pass the current time. Default:
-   * the start of the current window.
+   * the start of the current window, which requires the schedule's `windowMs`.
    */
   readonly due?: Date | number | string | undefined
 }
@@ -130,8 +129,7 @@ export class Schedule {
    * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
    *
    * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
-   * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
-   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, with a warning.
+   * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`.
    *
    * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
    * the lock is lost for another reason, or if the client is closed.
@@ -212,7 +210,8 @@ export class Schedule {
    * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over. If the work
    * failed, call `guard.markFailed()` before `guard.complete()`.
    *
-   * @throws {InvalidArgumentError} if `due` is invalid, has no time zone, or is more than `retentionMs` from now
+   * @throws {InvalidArgumentError} if `due` is invalid, has no time zone, or is more than `retentionMs` from now, or if
+   *   neither `due` nor the schedule's `windowMs` is set
    * @throws {LockTimeoutError | LockContendedError} if another replica is still running the schedule after `waitMs`
    * @throws {QuorumUnavailableError | AbortError | ConfigError | ClientClosedError}
    */
@@ -292,9 +291,7 @@ export class Schedule {
         errors.push(error)
       }
     }
-    // A firing that was already done must not hide the failure of another.
-    if (errors.length > 0)
-      throw errors.find((error) => !(error instanceof AlreadyDoneError)) ?? errors[0]
+    if (errors.length > 0) throw errors[0]
     return count
   }
 
@@ -362,11 +359,7 @@ async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Pr
       const call = (): T | PromiseLike<T> => work(guard, guard.signal, new Date(dueMs))
       result = await runToCompletion(guard, call, run)
     } catch (error) {
-      if (error instanceof AlreadyDoneError) {
-        const message = describeSkippedJob(guard.resource, error)
-        process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_ALREADY_DONE' })
-        await complete(guard)
-      } else if (signal?.aborted !== true) {
+      if (signal?.aborted !== true) {
         guard.markFailed()
         await guard.complete().catch(() => undefined)
       }

@@ -11,9 +11,6 @@ import type { Lock } from '../lock.js'
 import type { AcquireOptions } from '../options.js'
 import type { Mode } from '../reports.js'
 
-/** How long a delayed job keeps its mutex after its delay ends, if the publisher set no `ttlMs`. */
-export const DEFAULT_QUEUE_WAIT_MS = 10_000
-
 /** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
   /** The name of the locked resource. */

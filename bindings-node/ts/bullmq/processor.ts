@@ -71,8 +71,8 @@ export type LockedProcessor<T, R> = (
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes and is not retried. The process emits a warning, unless the
- *   repeated ID is the name of the job's run-once lock.
+ * - If `work` throws `AlreadyDoneError` for the name of the job's run-once lock, the job completes. For any other ID,
+ *   the job fails, because it may have more work. Catch the error around each transaction.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If `work` moves its job, as with `job.moveToDelayed()`, the job is done only if BullMQ completes it. If the job

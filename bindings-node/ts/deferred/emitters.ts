@@ -10,6 +10,7 @@ import type { Socket } from 'node:net'
 import { Readable, type Duplex } from 'node:stream'
 import { Worker } from 'node:worker_threads'
 
+import { onDisconnect } from './disconnects.js'
 import { has, UNREAD_MS, type Deferred, type Progress } from './progress.js'
 
 export function isEmitter(value: object): value is EventEmitter {
@@ -63,6 +64,7 @@ function deferredStream(stream: Duplex): Deferred | undefined {
     track(progress) {
       progress.attach(stream, { isStarted: isBeingRead, stop: destroy })
       finishOn(stream, ['end', 'close'], progress)
+      destroyOnDisconnect(stream)
       return undefined
     },
   }
@@ -74,7 +76,10 @@ function runningPipe(destination: Duplex, lastEvent: 'finish' | 'end'): Deferred
     progress.attach(destination, { stop: destroyUnlessShared })
     finishOn(destination, [lastEvent, 'close'], progress)
     // A readable stream is unfinished until it ends, because another source may follow.
-    if (lastEvent === 'end') return
+    if (lastEvent === 'end') {
+      destroyOnDisconnect(destination)
+      return
+    }
     // With `{ end: false }` the destination stays open after its last source has ended.
     listen(destination, 'unpipe', progress, () => {
       queueMicrotask(() => {
@@ -187,6 +192,13 @@ function destroy(stream: Readable, reason: Error): void {
   // This error must not crash the process. The listener that `pipe` adds to a destination does not prevent that.
   stream.on('error', () => undefined)
   stream.destroy(reason)
+}
+
+/** Destroys `stream` if its HTTP client disconnects. Its error event then releases the lock. */
+function destroyOnDisconnect(stream: Readable): void {
+  onDisconnect(stream, () => {
+    destroy(stream, new Error('the HTTP response closed before the returned stream ended'))
+  })
 }
 
 /** Spares a destination with several sources, because the others may belong to other callers. */

@@ -9,7 +9,7 @@ import type { Guard } from '../guard.js'
 import { identify } from '../identity.js'
 import * as input from '../input.js'
 import type { InspectOptions } from '../lock.js'
-import { nameOf } from '../names.js'
+import { nameOf, percentPlaceholderIn } from '../names.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
 import {
   overlapOf,
@@ -24,7 +24,7 @@ import { copyMetadata } from './locked.js'
 import { requestFor, withoutRequest } from './method-schedule.js'
 import { registerScheduled, type ScheduledMethod } from './scheduled-methods.js'
 import { shutdownOf } from './shutdown.js'
-import { hasTimer, plannedTimeOf, windowOf } from './timers.js'
+import { hasTimer, missingWindowError, plannedTimeOf, windowOf } from './timers.js'
 import { InjectQuorlock } from './tokens.js'
 
 /** Options of {@link Scheduled}. */
@@ -58,8 +58,8 @@ function missingKeyError(): Error {
  * When the application starts, the method resumes its unfinished firings in the background. To run the method on demand
  * or to read its last run, use {@link scheduleOf}.
  *
- * With `@Interval()`, the window is the interval. With `@Cron()`, the application fails to start if the expression
- * fires more often than `windowMs`, which is one minute by default.
+ * With `@Interval()`, the window is the interval. With `@Cron()`, the default is one minute, or the shortest time
+ * between two firings if that is less. With any other timer, `windowMs` is required.
  *
  * The call resolves with the method's result on the replica that ran it. It resolves with `undefined` on the other
  * replicas, and if the application starts to shut down while the call waits.
@@ -92,7 +92,7 @@ export function Scheduled(
   const { key, client, windowMs, takeover, retentionMs, overlap, inspectResult, ...acquire } = given
   if (key === undefined) throw missingKeyError()
   const name = nameOf('scheduled.key', key)
-  if (/[{}]/.test(name)) {
+  if (/[{}]/.test(name) || percentPlaceholderIn(name) !== undefined) {
     throw invalid(
       'scheduled.key',
       'must be a fixed name. It cannot contain placeholders or braces.',
@@ -122,6 +122,14 @@ export function Scheduled(
     // The timer's metadata is on the outermost wrapper, which another decorator may create later.
     const outermost = (): object => Reflect.get(target, property) as object
     let plannedTime: (() => number | undefined) | undefined
+    const dueMs = (): number | undefined => {
+      if (plannedTime === undefined) {
+        const window = windowOf(outermost(), label, windowMs)
+        if (window === undefined) throw missingWindowError(label)
+        plannedTime = plannedTimeOf(outermost(), window)
+      }
+      return plannedTime()
+    }
     const schedules = new WeakMap<object, Schedule>()
     const scheduleOf = (self: object): Schedule => {
       let schedule = schedules.get(identify(self))
@@ -167,8 +175,7 @@ export function Scheduled(
           return withoutRequest(() => dueTimes.run(due, () => holder.within(work)))
         }
         if (isManual) return schedule.runNow(options, run)
-        plannedTime ??= plannedTimeOf(outermost(), windowMs)
-        return schedule.run({ ...options, due: request?.due ?? plannedTime() }, run)
+        return schedule.run({ ...options, due: request?.due ?? dueMs() }, run)
       }
       try {
         await shutdown.run(name, runFiring, () => this)

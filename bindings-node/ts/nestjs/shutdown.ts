@@ -20,12 +20,13 @@ import { inspect } from 'node:util'
 
 import { cancelWait, waitsOf } from '../bridge.js'
 import type { Client } from '../client.js'
-import { electionsEnded, type Election } from '../election.js'
+import { electionsEnded, type Interruptible } from '../election.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { excerpt } from '../excerpt.js'
-import { guardsWithSignalOf, type Guard } from '../guard.js'
+import type { Guard } from '../guard.js'
 import { identityOf } from '../identity.js'
 import { waitUntilFreed } from '../loss-signal.js'
+import { guardsWithSignalOf } from '../pinned-guards.js'
 import { isJob, onSignalUse } from '../signal-use.js'
 import { Acquisitions } from './acquisitions.js'
 import type { Activity } from './activity.js'
@@ -83,7 +84,7 @@ export class Shutdown {
   readonly #calls = new Set<Call>()
   /** The calls that were running when the shutdown began. */
   #initialCalls: Call[] = []
-  /** Rejected calls whose work still runs. This reference prevents garbage collection from releasing their locks. */
+  /** Rejected calls whose work still runs. This reference prevents the garbage collection of their guards. */
   readonly #overdue = new Set<Call>()
   /** Guards whose lock outlives their call, for example because it returned a stream. */
   readonly #guards = new Set<Guard>()
@@ -91,8 +92,8 @@ export class Shutdown {
   #working: WeakRef<Guard>[] = []
   /** The length of `#working` above which released guards are removed. */
   #pruneAbove = 0
-  readonly #elections = new Set<WeakRef<Election>>()
-  readonly #collected = new FinalizationRegistry<WeakRef<Election>>((one) =>
+  readonly #elections = new Set<WeakRef<Interruptible>>()
+  readonly #collected = new FinalizationRegistry<WeakRef<Interruptible>>((one) =>
     this.#elections.delete(one),
   )
   readonly #started = new AbortController()
@@ -274,10 +275,7 @@ export class Shutdown {
       throw electionsEnded()
     }
     for (const election of this.#elections)
-      election
-        .deref()
-        ?.interrupt()
-        .catch(() => undefined)
+      Promise.resolve(election.deref()?.interrupt()).catch(() => undefined)
   }
 
   /** Returns the application's activity, including the jobs of workers that NestJS does not manage. */

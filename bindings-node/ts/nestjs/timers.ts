@@ -10,7 +10,7 @@ import { invalid } from '../errors.js'
 import { latestMatchMs, shortestGapMs, timesOfDay, type CronZone } from './cron-times.js'
 
 const HOUR_MS = 3_600_000
-/** The engine's default window. */
+/** The default window for a cron timer, unless it fires more often. */
 const WINDOW_MS = 60_000
 /** A timer may fire this early, or a tenth of the window if that is less. The engine allows the same. */
 const EARLY_MAX_MS = 1000
@@ -29,7 +29,7 @@ export function hasTimer(method: object): boolean {
 }
 
 /**
- * Returns the window for `method`, or `undefined` for the default. `label` names the method in errors.
+ * Returns the window for `method`, or `undefined` if it has neither a timer nor `windowMs`. `label` names the method in errors.
  *
  * @throws {InvalidArgumentError} if the window would drop or repeat firings of the method's timer
  */
@@ -49,10 +49,15 @@ export function windowOf(
       `is ${windowMs}, but ${label} has @Interval(${interval.timeout}). Remove windowMs: the window is the interval.`,
     )
   }
+  if (cron === undefined) {
+    // `@Timeout()` fires after each replica's start.
+    if (windowMs === undefined && hasTimer(method)) throw missingWindowError(label)
+    return windowMs
+  }
   // A `Date` instead of an expression fires only once.
-  if (typeof cron?.cronTime !== 'string') return windowMs
+  if (typeof cron.cronTime !== 'string') return windowMs ?? WINDOW_MS
   const gapMs = shortestGapMs(timesOfDay(cron.cronTime))
-  const window = windowMs ?? WINDOW_MS
+  const window = windowMs ?? Math.min(gapMs, WINDOW_MS)
   const timer = `${label} has @Cron('${cron.cronTime}')`
   if (window > gapMs && gapMs <= HOUR_MS) {
     throw invalid(
@@ -76,7 +81,17 @@ export function windowOf(
         'saving time starts. For a cron timer, the window only has to cover how late a replica can be.',
     )
   }
-  return windowMs
+  return window
+}
+
+/** Returns the error for a firing of the method `label`, whose timer does not determine a window. */
+export function missingWindowError(label: string): Error {
+  return invalid(
+    'scheduled.window_ms',
+    `is required, because ${label} has neither @Cron() nor @Interval(). Without it, the replicas cannot determine ` +
+      "which calls belong to one firing. Set windowMs in @Scheduled() to the timer's interval, or to 60000 for a cron " +
+      'expression without seconds.',
+  )
 }
 
 /**
@@ -85,7 +100,7 @@ export function windowOf(
  * The function returns `undefined` if `method` has no cron expression, or if no firing was planned within the last
  * window, as in a direct call. The engine then rounds the clock down to the window.
  */
-export function plannedTimeOf(method: object, windowMs = WINDOW_MS): () => number | undefined {
+export function plannedTimeOf(method: object, windowMs: number): () => number | undefined {
   const cron = cronOf(method)
   if (typeof cron?.cronTime !== 'string') return () => undefined
   const times = timesOfDay(cron.cronTime)

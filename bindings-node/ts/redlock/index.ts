@@ -231,7 +231,7 @@ export class Redlock extends EventEmitter {
     const work = async (): Promise<T> => {
       signal.throwIfAborted()
       const result = await routine(signal)
-      // `hold` reports a loss itself, but cannot know that `quit()` released the lock.
+      // `hold` reports a loss itself, but cannot know that `quit()` aborted the signal.
       if (guard.loss === null) signal.throwIfAborted()
       return result
     }
@@ -247,7 +247,10 @@ export class Redlock extends EventEmitter {
     }
   }
 
-  /** Stops this object's `using` calls, and calls `quit()` on its clients. Other locks stay until they expire. */
+  /**
+   * Aborts the signals of this object's `using` calls, and calls `quit()` on its clients. A routine keeps its lock until it
+   * ends. Other locks stay until they expire.
+   */
   quit(callback?: Callback): Promise<void> {
     return withCallback(this.#quit(), callbackOf(callback), false)
   }

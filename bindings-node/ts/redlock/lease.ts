@@ -1,8 +1,8 @@
 /**
  * Adapts a Quorlock guard to the lifetime of a redlock lock.
  *
- * A redlock lock lasts until its expiration even if the application drops it, whereas a guard is released when it is
- * garbage-collected. A `Lease` keeps the guard alive for that long. It also lets `quit()` and restored locks find the
+ * A redlock lock lasts until its expiration even if the application drops it, whereas a garbage-collected guard
+ * causes a warning. A `Lease` keeps the guard alive for that long. It also lets `quit()` and restored locks find the
  * guard.
  */
 
@@ -22,8 +22,6 @@ export class Lease {
   readonly #owned: Set<Lease>
   #timer: NodeJS.Timeout | undefined
   #wasHeld: boolean | undefined
-  /** True while `using` keeps the lock for a result that is still in progress, such as a stream. */
-  #isKept = false
 
   /**
    * @param names the resources, with the clients' key prefix
@@ -48,7 +46,7 @@ export class Lease {
   expireAfter(duration: number): number {
     clearTimeout(this.#timer)
     const leftMs = Math.min(this.guard.remainingMs, duration)
-    // The timer also keeps the guard from being collected, which would release the lock early.
+    // The timer also keeps the guard from being collected.
     this.#timer = setTimeout(() => {
       this.guard.abandon()
       this.#unregister()
@@ -62,7 +60,6 @@ export class Lease {
       this.#unregister()
       return
     }
-    this.#isKept = true
     this.#timer = setTimeout(() => {
       this.unregisterWhenReleased()
     }, KEPT_POLL_MS).unref()
@@ -76,19 +73,11 @@ export class Lease {
     return this.#wasHeld ? released : { result: 'already_expired', nodes: [] }
   }
 
-  /** Stops a `using` call and releases its lock. Leaves any other lock to expire. */
-  async interrupt(reason: Error): Promise<void> {
-    if (!this.isRenewed) {
-      // The timer stays, because another session may keep the engine open.
-      this.#removeFromOwners()
-      return
-    }
-    this.#wasHeld ??= false
-    this.interruption.abort(reason)
-    // Releasing would not stop the stream, which would then continue without its lock.
-    if (this.#isKept) return
-    // `release` rejects only for a detached guard, which no longer holds the lock.
-    await this.release().catch(() => undefined)
+  /** Aborts the signal of a `using` call, which releases its lock when it ends. Leaves any other lock to expire. */
+  interrupt(reason: Error): void {
+    if (this.isRenewed) this.interruption.abort(reason)
+    // The timer stays, because another session may keep the engine open.
+    else this.#removeFromOwners()
   }
 
   #unregister(): void {

@@ -8,6 +8,7 @@
 import { setMaxListeners, type EventEmitter } from 'node:events'
 
 import { SharedMap } from '../copies.js'
+import { waitUntilFreed } from '../loss-signal.js'
 import type { ClientOptions } from '../options.js'
 import { ClientClosedError, invalid, QuorlockError } from '../errors.js'
 import { optionsOf } from '../redis-clients/address.js'
@@ -135,14 +136,24 @@ export class Session {
     return this.failure(call, statsOf(this.clients, votesAgainst), error)
   }
 
-  /** Cancels this session's calls, including `using`. Closes its engines unless another session is using them. */
+  /** Cancels this session's calls, and aborts the signals of `using`. Closes its engines once nothing uses them. */
   async close(): Promise<void> {
     const reason = new ClientClosedError('quit() was called on this Redlock', {
       code: 'QUORLOCK_CLOSED',
     })
     this.#closing.abort(reason)
     await Promise.allSettled(this.#pending)
-    await Promise.all([...this.#leases].map((lease) => lease.interrupt(reason)))
+    for (const lease of this.#leases) lease.interrupt(reason)
+    const running = [...this.#leases].map(({ guard }) => waitUntilFreed(guard))
+    // Not awaited, because a routine may be the caller.
+    if (running.length > 0)
+      Promise.all(running)
+        .then(() => this.#closeIdleEngines())
+        .catch(() => undefined)
+    await this.#closeIdleEngines()
+  }
+
+  async #closeIdleEngines(): Promise<void> {
     await Promise.all([...this.#engines].filter(({ isIdle }) => isIdle).map((one) => one.close()))
   }
 

@@ -56,7 +56,10 @@ export function testClient(first?: TestContext | ClientOptions, second?: ClientO
     return new Client(testNodes(), first as ClientOptions | undefined)
   }
   const client = new Client(testNodes(), second)
-  onFinished(() => client[Symbol.asyncDispose]())
+  onFinished(async () => {
+    // No other client sees the node, so a function that the test has left running need not delay the next test.
+    await client.close(0)
+  })
   return client
 }
 
