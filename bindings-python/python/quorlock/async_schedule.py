@@ -8,7 +8,6 @@ import inspect
 import time
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock._completion import _done_ids
 from quorlock._completion._outcomes import outcome_of
 from quorlock._holding import _scopes
 from quorlock._results._deferred_results import hold_for
@@ -77,7 +76,7 @@ class AsyncSchedule:
         options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
         options.check(self._client, self._name, work, is_async=True)
         try:
-            return await self._run_firing(_firings.firing_of(self._native, due), work, options)
+            return await self._run_firing(_firings.firing_of(self, due), work, options)
         except Stopped:
             _firings.log_stopped(self._name)
             return False
@@ -169,7 +168,7 @@ class AsyncSchedule:
                 future.
             ClientClosedError: The client was closed.
         """
-        firing = _firings.firing_of(self._native, due)
+        firing = _firings.firing_of(self, due)
         done: bool = await self._client._ready().run(firing.is_done())
         return done
 
@@ -214,8 +213,7 @@ class AsyncSchedule:
             async with guard:
                 scope_token = _scopes.begin(guard)
                 try:
-                    with _done_ids.running(self._name):
-                        result = await _awaited(work(guard, due))
+                    result = await _awaited(work(guard, due))
                     hold_for(result, guard, inspect_result=options.inspect_result)
                 except BaseException as error:
                     if (outcome := outcome_of(error)) == "interrupted":

@@ -24,15 +24,15 @@ _T = TypeVar("_T")
 class Once:
     """A job that runs only once, even if several processes start it. Create it with `Client.once`.
 
-    The job runs under the mutex of its name, and releasing the guard marks it as done. A majority of
-    the nodes then remembers the job for `retention`, counted from the release.
+    The job runs under the mutex of its name, and is recorded as done when its `with` block succeeds or
+    you call `Guard.complete`. A majority of the nodes then remembers the job for `retention`.
 
     Use the guard in a `with` block. If too few nodes recorded the completion, the block raises
     `LeaseLostError` or `QuorumUnavailableError`. The job may then run again. The job is not marked as
     done if the block raises, the lock is lost, you call `Guard.abandon`, or the process dies.
 
-    Do not call `Guard.release` in a `finally` clause. It always marks the job as done, even if the
-    work failed or the lock was lost.
+    `Guard.release` never records the job. It raises `InvalidArgumentError` unless you have called
+    `complete` or `abandon`.
 
     Examples:
         >>> from quorlock import Client
@@ -121,7 +121,8 @@ class Once:
         See `Lock.publish` for the arguments and errors.
 
         Returns:
-            The result of `send`, or `None` if the job is done or its lock is held.
+            The result of `send`, or `None` if the job is done, queued or running. If a plain mutex has
+            the job's name, the call waits for that mutex.
         """
         check_send(send)
         with naming_ticket_ttl():

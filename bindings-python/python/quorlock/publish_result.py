@@ -18,7 +18,8 @@ class PublishResult(Generic[_T]):
     """The name of the row's lock. `None` if the row has no valid lock."""
     status: Literal["published", "held", "done", "failed"]
     """`published` if this call sent the job. `held` if the job is queued or running, or its lock has
-    another holder. `done` if the run-once job has completed. After `failed`, publish the row again.
+    another holder. `done` if the run-once job has completed. `failed` appears only in
+    `PublishError.results`: publish that row again.
     """
     value: _T | None = None
     """The result of the send, such as the queue's job object. `None` unless the job was published."""

@@ -7,7 +7,6 @@ import functools
 import time
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock._completion import _done_ids
 from quorlock._completion._outcomes import outcome_of
 from quorlock._holding import _scopes
 from quorlock._results._deferred_results import hold_for
@@ -88,21 +87,21 @@ class Schedule:
 
         If another replica is running the job, waits for the outcome, and takes over if that replica
         dies. If `work` raises an `Exception` or calls `sys.exit`, the firing counts as run and the
-        exception propagates. Exit status 0 counts as success. So does `AlreadyDoneError`, which is
-        logged as an error. After `KeyboardInterrupt`, an exit from a signal handler or
-        `Guard.abandon`, another replica takes over. Also returns `False` if `overlap` skips the firing,
-        and after `Client.stop_schedules`.
+        exception propagates. Exit status 0 counts as success. After `KeyboardInterrupt`, an exit from
+        a signal handler or `Guard.abandon`, another replica takes over. Also returns `False` if
+        `overlap` skips the firing, and after `Client.stop_schedules`.
 
         Args:
             work: The job. It receives the guard and the firing's due time in UTC.
             due: The time for which the scheduler planned this firing, with a time zone. It must be the
-                same on every replica. Default: the current time, rounded down to the window.
+                same on every replica. Default: the current time, rounded down to the window. That
+                requires the schedule's `window`, unless an APScheduler job makes the call.
             wait: The maximum time in seconds to wait for another run. Default: until the firing is
                 older than the schedule's `retention`, at most 7 days. The client's `wait` does not
                 apply.
             ttl: How long the lease lasts without renewal, in seconds. A takeover takes about this long.
             hold_max: The maximum duration of a run in seconds. A longer run loses its lock and counts
-                as failed. Default: 24 hours.
+                as failed. Default: no limit.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether running work in the result, such as a future, keeps the lock.
 
@@ -120,7 +119,7 @@ class Schedule:
         options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
         options.check(self._client, self._name, work, is_async=False)
         try:
-            return self._run_firing(_firings.firing_of(self._native, due), work, options)
+            return self._run_firing(_firings.firing_of(self, due), work, options)
         except Stopped:
             _firings.log_stopped(self._name)
             return False
@@ -226,7 +225,7 @@ class Schedule:
                 future.
             ClientClosedError: The client was closed.
         """
-        done: bool = self._client._run(_firings.firing_of(self._native, due).is_done)
+        done: bool = self._client._run(_firings.firing_of(self, due).is_done)
         return done
 
     def _begin(self, firing: NativeFiring, options: _firings.RunOptions) -> NativeGuard | None:
@@ -270,8 +269,7 @@ class Schedule:
             with guard:
                 scope_token = _scopes.begin(guard)
                 try:
-                    with _done_ids.running(self._name):
-                        hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
+                    hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
                 except BaseException as error:
                     if (outcome := outcome_of(error)) == "interrupted":
                         raise

@@ -8,6 +8,7 @@ such as sets and default `repr` strings are therefore rejected. So are missing v
 from __future__ import annotations
 
 import contextlib
+import difflib
 import inspect
 import re
 import string
@@ -115,10 +116,27 @@ class Template:
         )
 
 
+def placeholders_of(text: str) -> list[str]:
+    """Returns the argument names in the braces of `text`, which need not be a valid template."""
+    return re.findall(r"\{(\w*)[.\[!:}]", text.replace("{{", ""))
+
+
 def names_parameter(text: str, function: Callable[..., Any]) -> bool:
-    """Returns whether `text` has a placeholder for a parameter of `function`."""
-    names = re.findall(r"\{(\w+)[.\[!:}]", text.replace("{{", ""))
-    return any(name in signature.parameters for name in names for signature, _ in _signatures(function))
+    """Returns whether `text` has a placeholder that is meant for a parameter of `function`.
+
+    That includes a position, and a near miss such as `{tenant}` for `tenant_id`.
+    """
+    parameters = {name for signature, _ in _signatures(function) for name in signature.parameters}
+    names = placeholders_of(text)
+    if not parameters.isdisjoint(names):
+        return True
+    parameters -= {"self", "cls", "args", "kwargs"}
+    return any(_resembles(name, parameter) for name in names for parameter in parameters)
+
+
+def _resembles(placeholder: str, parameter: str) -> bool:
+    first, second = (re.sub(r"_(?:id|name)$|_", "", each).lower() for each in (placeholder, parameter))
+    return placeholder in ("", "0") or difflib.SequenceMatcher(None, first, second).ratio() >= 0.8
 
 
 def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:

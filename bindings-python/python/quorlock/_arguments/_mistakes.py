@@ -83,15 +83,6 @@ def warn_of_nested_skip(function: Any, guard: Any) -> None:
     )
 
 
-def warn_of_extra_thread() -> None:
-    """Warns that a bulk call without a `threads` argument sends from an extra thread."""
-    _warn_once(
-        "a send of a bulk call has taken more than a second, so an extra thread now sends other jobs. "
-        "That thread lacks your thread-local state, such as Django's database connection and its "
-        "tenant. Pass threads=1 to send only from your thread, or threads=8 to allow extra threads"
-    )
-
-
 def warn_of_old_version(distribution: str, oldest: str) -> None:
     """Warns if the library of an optional integration is older than version `oldest`."""
     # This import is slow, and only the integrations need it.

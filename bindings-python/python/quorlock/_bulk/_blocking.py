@@ -1,7 +1,7 @@
 """Sends the rows of a blocking bulk call.
 
-The caller's thread sends one row after another, like a plain loop. An extra thread sends a row only
-while the caller's thread and all earlier extra threads are stalled in a send.
+The caller's thread sends one row after another, like a plain loop. If `threads` allows extra threads,
+each sends a row only while the caller's thread and all earlier extra threads are stalled in a send.
 """
 
 from __future__ import annotations
@@ -12,9 +12,8 @@ import threading
 import time
 from collections import deque
 from contextvars import copy_context
-from typing import TYPE_CHECKING, final
+from typing import TYPE_CHECKING
 
-from quorlock._arguments._mistakes import warn_of_extra_thread
 from quorlock._bulk._rows import NotSent
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._environment._platform import can_run_threads
@@ -28,13 +27,6 @@ if TYPE_CHECKING:
     from quorlock.client import Client
     from quorlock.options import Span
 
-
-@final
-class _Default(int):
-    """Distinguishes the default of `threads` from the same number as an argument."""
-
-
-THREADS: int = _Default(8)
 WINDOW_MAX = 64
 
 # The call holds locks for about this many seconds of sends, so that no lock expires before its send.
@@ -49,7 +41,7 @@ def send_rows(
     client: Client, rows: Rows, wait: Span | None, threads: int, window_max: int = WINDOW_MAX
 ) -> None:
     """Publishes `rows`, and returns when every send has returned. `threads` includes the caller's."""
-    if type(threads) not in (int, _Default) or threads < 1:
+    if type(threads) is not int or threads < 1:
         raise invalid("threads", f"must be an integer of at least 1, but is {excerpt(repr(threads))}")
     client._ready()
     _Call(client, rows, wait, threads if can_run_threads() else 1, window_max).run()
@@ -80,7 +72,6 @@ class _Call:
     ) -> None:
         self._client, self._rows, self._wait = client, rows, wait
         self._threads_max, self._window_max = threads, window_max
-        self._warns_of_threads = isinstance(threads, _Default)
         self._native = client._native.bulk_publisher(wait=wait)
         self._pid, self._context = os.getpid(), copy_context()
         # Held while a thread reads rows or waits for the engine, and never during a send.
@@ -147,8 +138,6 @@ class _Call:
             index, native, job = self._ready.popleft()
         guard = _RowGuard(self._client, native)
         try:
-            if rank > 0 and self._warns_of_threads:
-                warn_of_extra_thread()
             if self._last_send_seconds * 2 > native.time_to_send():
                 # The earlier sends have slowed down, so this lock would expire before its job is sent.
                 self._client._run(native.abandon)

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from quorlock._operations._sending import check_send, naming_ticket_ttl
 from quorlock._quorlock import seconds_of
-from quorlock._runtime._events import logger
 from quorlock.async_lock import AsyncMutex
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import excerpt, invalid
+from quorlock.errors import PublishError, QuorlockError, excerpt, invalid
 from quorlock.lock import Mutex
 from quorlock.once import Once
 from quorlock.publish_result import PublishResult
@@ -185,18 +184,30 @@ class Rows:
             self._results[index] = PublishResult(self._names[index], "failed", None, error)
 
     def results(self) -> list[PublishResult[Any]]:
-        """Returns the results, and logs one warning if rows failed. Raises the input's error."""
+        """Returns the results. Raises the input's error, or else `PublishError` if a row has failed."""
         results = [result for result in self._results if result is not None]
-        failed = [(index, result) for index, result in enumerate(results) if result.error is not None]
-        if failed:
-            index, first = failed[0]
-            text = "%d of %d jobs could not be published. The first is row %d, with lock %r: %s: %s"
-            kind = type(first.error).__name__
-            name = first.name and excerpt(first.name)
-            logger.warning(text, len(failed), len(results), index, name, kind, first.error)
-        if self._input_error is not None:
-            raise self._input_error
+        try:
+            _raise_if_failed(results)
+        finally:
+            if self._input_error is not None:
+                raise self._input_error
         return results
+
+
+def _raise_if_failed(results: list[PublishResult[Any]]) -> None:
+    failed = [(index, result) for index, result in enumerate(results) if result.error is not None]
+    if not failed:
+        return
+    index, first = failed[0]
+    lock = "" if first.name is None else f", with lock {excerpt(first.name)!r}"
+    # Another library's message can contain the job with its ticket, or a URL with a password.
+    detail = f": {first.error}" if isinstance(first.error, QuorlockError) else ""
+    raise PublishError(
+        f"{len(failed)} of {len(results)} jobs could not be published. Publish the rows whose status "
+        f"in this error's results is 'failed' again. The first is row {index}{lock}: "
+        f"{type(first.error).__name__}{detail}",
+        results=results,
+    ) from first.error
 
 
 def rows_of_pairs(

@@ -1,1 +1,1 @@
-"""Decides whether a job's work is done, from its `done` IDs and its exception."""
+"""Decides whether a job's work is done, from its exception."""

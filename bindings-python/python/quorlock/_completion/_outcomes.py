@@ -9,8 +9,6 @@ import traceback
 from types import FrameType
 from typing import Literal
 
-from quorlock.errors import AlreadyDoneError
-
 __all__: list[str] = []
 
 # The handler of this signal enforces a time limit. Every replica would reach that limit in turn.
@@ -19,8 +17,6 @@ _TIME_LIMIT = getattr(signal, "SIGALRM", None)
 
 def outcome_of(error: BaseException) -> Literal["succeeded", "failed", "interrupted"]:
     """Returns the outcome to record for a job that raised `error`."""
-    if isinstance(error, AlreadyDoneError):
-        return "succeeded"
     if isinstance(error, SystemExit):
         status = error.code
     elif _is_command_exit(error):

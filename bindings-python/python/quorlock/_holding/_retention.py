@@ -45,6 +45,7 @@ class Retention:
             if self._share is None:
                 # If there is nothing left to keep, `reenter` raises the reason.
                 self._share = guard._native.retain() or guard._native.reenter()
+                self._share.begin_work()
                 self._has_failed = False
                 self._began_after_loss = guard.loss is not None
             self._pending.add(token)
@@ -54,6 +55,11 @@ class Retention:
         """Returns whether any work is still running."""
         with self._mutex:
             return bool(self._pending)
+
+    def awaits_outcome(self) -> bool:
+        """Returns whether work is running, and no block has left the job's outcome to that work."""
+        with self._mutex:
+            return bool(self._pending) and not self._is_deferred
 
     def has_succeeded(self) -> bool:
         """Returns whether all work has ended successfully."""
@@ -92,7 +98,7 @@ class Retention:
                 if self._has_failed or self._began_after_loss:
                     native.abandon()
                 else:
-                    native.release()
+                    native.finish()
                     end_span(native)
         guard._wake_waiters()
 

@@ -34,6 +34,7 @@ def enter(entered: Entered[G], owner: object, guard: G) -> None:
     block = (frame, owner, guard)
     try:
         guard._is_in_block = True
+        guard._native.begin_work()
         entered.append(block)
     except BaseException:
         # A signal handler raised, so `__exit__` will never be called for this block.

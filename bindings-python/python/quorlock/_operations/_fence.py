@@ -8,7 +8,6 @@ import weakref
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, cast
 
-from quorlock._completion import _done_ids
 from quorlock._runtime._events import logger
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 
@@ -116,7 +115,6 @@ class _Run:
             raise failure
         if isinstance(explained, AlreadyDoneError):
             explained._done_id = self._job_id
-            _done_ids.warn_if_shared(self._job_id)
         raise explained from self._cause
 
 

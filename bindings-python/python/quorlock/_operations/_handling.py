@@ -14,7 +14,6 @@ from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
-from quorlock._completion._done_ids import log_skipped
 from quorlock._holding import _running, _scopes
 from quorlock._operations._fence import NOT_AWAITED
 from quorlock._results._deferred_results import hold_for, parts_of
@@ -74,7 +73,7 @@ def run_job(guard: Guard, work: Callable[[Guard], R], inspect_result: bool) -> R
         raise
     guard._is_lent = False
     with contextlib.suppress(QuorlockError):
-        guard.release()
+        guard._finish()
     return result
 
 
@@ -94,7 +93,7 @@ async def run_job_async(
         raise
     guard._is_lent = False
     with contextlib.suppress(QuorlockError):
-        await guard.release()
+        await guard._finish()
     if guard._unawaited_fences:
         # The job is recorded first, because each redelivery would repeat its unfenced transaction.
         raise invalid("fence", NOT_AWAITED)
@@ -103,7 +102,11 @@ async def run_job_async(
 
 @contextlib.contextmanager
 def _job(guard: Holding) -> Generator[None]:
-    """Makes `guard` current, treats `AlreadyDoneError` as success, and raises if the lock was lost."""
+    """Makes `guard` current, and raises if the lock was lost.
+
+    An `AlreadyDoneError` counts as success only for the name of a run-once lock, which stands for the
+    whole job. Any other ID may be one of many.
+    """
     guard._mark_queued_job()
     guard._is_lent = True
     scope = _scopes.begin(guard)
@@ -111,7 +114,7 @@ def _job(guard: Holding) -> Generator[None]:
         yield
     except AlreadyDoneError as error:
         if not guard.is_once or error._done_id != guard.resource:
-            log_skipped(guard.resource, error)
+            raise
     finally:
         _scopes.end(scope)
     if guard._must_raise_loss():

@@ -26,6 +26,7 @@ from quorlock._results._generators import (
     locked_coroutine,
 )
 from quorlock._results._iterators import LAZY, WRAPPERS, reads_lazy_source
+from quorlock._results._responses import stop_with_response
 from quorlock._runtime._events import logger
 from quorlock.errors import LeaseLostError, invalid
 
@@ -243,6 +244,8 @@ class _Inspection:
                 if not is_manager and not hasattr(part, "status_code"):
                     return self._unsupported(part, depth)
                 attributes[name] = self._lazy(attributes[name], depth)
+                if name in ("body_iterator", "_iterator"):
+                    stop_with_response(part, attributes[name])
         return part
 
 

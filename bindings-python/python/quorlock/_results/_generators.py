@@ -154,6 +154,12 @@ class LockedGenerator(_Wrapper, Generator[Any, Any, Any]):
             self._source.close()
         self._reading.finish(True)
 
+    def stop(self) -> None:
+        """Works like `close`, but a generator that has not ended counts as failed."""
+        with self._reading.step():
+            self._source.close()
+        self._reading.finish(False)
+
 
 class LockedAsyncGenerator(_Wrapper, AsyncGenerator[Any, Any]):
     """An async generator that runs only while its lock is held."""
@@ -178,6 +184,12 @@ class LockedAsyncGenerator(_Wrapper, AsyncGenerator[Any, Any]):
         with self._reading.step():
             await self._source.aclose()
         self._reading.finish(True)
+
+    async def stop(self) -> None:
+        """Works like `aclose`, but a generator that has not ended counts as failed."""
+        with self._reading.step():
+            await self._source.aclose()
+        self._reading.finish(False)
 
 
 def _closed(wrapper: _Wrapper) -> Generator[Any, Any, Any]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
-import sys
 import threading
 import time
 from contextvars import Context
@@ -27,7 +26,7 @@ from quorlock._runtime._stopping import ClientStop
 from quorlock.errors import QuorlockError
 
 if TYPE_CHECKING:
-    from types import FrameType
+    from collections.abc import Callable
 
     from quorlock._environment._greenlets import WaitReadable
     from quorlock._quorlock import NativeCall, NativeClient
@@ -129,8 +128,8 @@ class Inbox:
 # Keyed by process ID, because some forks, such as uWSGI's, do not run Python's fork hooks.
 _inboxes: dict[int, Inbox] = {}
 _clients: WeakSet[_Closable] = WeakSet()
-# Contains this process's ID once its exit handler has started.
-_exiting: set[int] = set()
+# Clients and guards that the program may have dropped, each with a test of whether it is still needed.
+_kept: dict[object, Callable[[], bool]] = {}
 
 
 class _Closable:
@@ -139,18 +138,30 @@ class _Closable:
     _native: NativeClient
     # Set by `quorlock.opentelemetry.instrument`.
     _tracer: LockTracer | None = None
+    _closes_at_exit = True
+    # The `time.monotonic()` by which the locks of collected guards have expired.
+    _needed_until = 0.0
 
     def __init__(self) -> None:
         self._schedule_stop = ClientStop()
         _clients.add(self)
+        drop_unneeded()
 
     def _keep_locks_at_exit(self) -> None:
         """Excludes this client from closing at exit, so that its locks stay until they expire."""
-        _clients.discard(self)
+        self._closes_at_exit = False
+
+    def _keep_for(self, seconds: float) -> None:
+        """Keeps this client alive for `seconds`, and afterwards for as long as it holds a lock."""
+        self._needed_until = max(self._needed_until, time.monotonic() + seconds)
+        keep(self, self._is_needed)
+
+    def _is_needed(self) -> bool:
+        return time.monotonic() < self._needed_until or self._native.stats()["holding"] > 0
 
     def _close_blocking(self) -> None:
         """Closes this client and waits, without using an event loop. For a test's teardown."""
-        call = self._native.close(DEFAULT_CLOSE_TIMEOUT_SECONDS)
+        call = self._native.close_now(DEFAULT_CLOSE_TIMEOUT_SECONDS)
         while call.wait() is ...:
             pass
 
@@ -159,6 +170,23 @@ class _Closable:
             "a client and its locks cannot be pickled or copied, because they have connections. "
             "Create a client in each process, at module level or in the pool's initializer"
         )
+
+
+def keep(subject: object, is_needed: Callable[[], bool]) -> None:
+    """Keeps `subject` alive until `stop_keeping`, or until `drop_unneeded` finds it unneeded."""
+    _kept[subject] = is_needed
+
+
+def stop_keeping(subject: object) -> None:
+    """Ends the effect of `keep`, if it was called for `subject`."""
+    _kept.pop(subject, None)
+
+
+def drop_unneeded() -> None:
+    """Lets go of the kept objects that are no longer needed. Call it before creating another one."""
+    for subject, is_needed in _kept.copy().items():
+        if not is_needed():
+            stop_keeping(subject)
 
 
 def inbox() -> Inbox:
@@ -178,26 +206,12 @@ def flush_events() -> None:
             metrics.write_gauges()
 
 
-def is_exiting(finalizer: FrameType | None) -> bool:
-    """Returns whether the program's exit caused a `__del__` call, whose frame is `finalizer`."""
-    if sys.is_finalizing() or os.getpid() in _exiting:
-        return True
-    main = threading.main_thread()
-    # Other threads can continue to work long after the main thread has finished.
-    if threading.get_ident() != main.ident:
-        return False
-    # `sys.exit` frees the variables of the interrupted functions before any exit handler runs, when no
-    # Python code is left on the stack. During the exit handlers, the main thread counts as stopped.
-    return (finalizer is not None and finalizer.f_back is None) or not main.is_alive()
-
-
 def _after_fork() -> None:
     _inboxes.clear()
     _quorlock.after_fork()
 
 
 def _at_exit() -> None:
-    _exiting.add(os.getpid())
     current_inbox = _inboxes.get(os.getpid())
     own_threads = {threading.current_thread()}
     if current_inbox is not None:
@@ -225,9 +239,12 @@ def wait_for_confirmations() -> None:
 def _close_all() -> None:
     deadline = time.monotonic() + _CLOSE_SECONDS
     closing: list[NativeCall] = []
-    for client in list(_clients):
+    # The garbage collector removes a client from `_clients` before a guard's finalizer can keep it.
+    for client in {*_clients, *_kept.copy()}:
+        if not isinstance(client, _Closable) or not client._closes_at_exit:
+            continue
         with contextlib.suppress(QuorlockError):
-            closing.append(client._native.close(_CLOSE_SECONDS))
+            closing.append(client._native.close_now(_CLOSE_SECONDS))
     for call in closing:
         if time.monotonic() < deadline:
             with contextlib.suppress(QuorlockError):

@@ -100,7 +100,7 @@ def discard(token: bytes, *, only_renewed: bool = False) -> None:
 
 def _client(settings: Settings, is_async: bool) -> Client | AsyncClient:
     # Each holder needs its own token in the key, which rules out local handover.
-    options: dict[str, Any] = {"ttl": RENEWED_TTL, "renewals_max": 2**32 - 1, "local_handover": False}
+    options: dict[str, Any] = {"ttl": RENEWED_TTL, "local_handover": False}
     if is_async:
-        return client_with(AsyncClient, settings, {**options, "host_silence_max": None}, is_async=True)
+        return client_with(AsyncClient, settings, options, is_async=True)
     return client_with(Client, settings, {**options, "allow_on_loop": True}, is_async=False)

@@ -16,8 +16,9 @@ All queues behave in the same way:
 | Situation | Behaviour |
 |---|---|
 | The lock is held or the run-once job is done | Publishing returns `None`. |
+| A plain mutex has the name of a run-once job | Publishing waits for that mutex. |
 | Another publisher is still sending the job | Publishing waits for the outcome of that send. |
-| A bulk call (`..._many`) publishes the job | Its `PublishResult` has the outcome or the error. |
+| A bulk call (`..._many`) publishes the job | Every row is tried. A failed row raises `PublishError`. |
 | Publishing fails | The lock is released immediately. |
 | The job has no ticket | The `unlocked` option decides: `"lock"`, `"fail"` or `"run"`. |
 | The job runs | `Guard.current()` returns its guard. |
@@ -30,7 +31,7 @@ All queues behave in the same way:
 | The broker loses a retry | The previous message runs the job after the retry's ticket has expired. |
 | The broker rejects a requeue | The job waits for its lock in the worker. |
 | The job raises `AlreadyDoneError` for the name of its run-once lock | It succeeds. |
-| The job raises `AlreadyDoneError` for another ID | It succeeds, and an error is logged. |
+| The job raises `AlreadyDoneError` for another ID | It fails. |
 | A direct call raises `AlreadyDoneError` | The caller receives the error. |
 | The lock is held at the start | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
 | The job is requeued for its key | It returns when its turn is due, unless `busy_delay` is set. |
@@ -40,13 +41,13 @@ All queues behave in the same way:
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
 | A direct call has no `key`, or `lock_direct_calls=False` | It runs without a lock. |
 | The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |
-| A run-once ticket has expired | The next one lasts twice as long. See the client's `ticket_ttl_max`. |
+| A ticket has expired in the queue | The next one lasts twice as long. See `ticket_ttl_max`. |
 | A run-once job relocks, and a copy is queued | It takes the copy's lock, unless the copy is a retry. |
 | That copy is delivered | It is skipped if the work is done, and runs if the first job failed. |
 | There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
 | The client is closed | The job is requeued for another worker. |
 | The ticket is from a newer version | The job is requeued for an upgraded worker. |
-| The job runs for a long time | It keeps the lock until its time limit, or else `hold_max` (1 hour). |
+| The job runs for a long time | It keeps the lock, unless the client has a `hold_max`. |
 | The lock is lost during the job | `check()` raises `LeaseLostError`, and so does the job on return. |
 | The worker dies | The lock expires after its TTL. Even with `"skip"`, a redelivery waits for that. |
 

@@ -118,7 +118,7 @@ async def acquire(
         # The key is a stronger form of the ticket's lock, such as a run-once lock, and replaces it.
         # An earlier delivery may have released the ticket here, which is not an expiry.
         ticket_policy = policy.after_attempts(1) if _has_time_left(decoded) else policy
-        await _abandon_guard(await _adopt(client, decoded, ticket_policy, delivery))
+        await abandon_guard(await _adopt(client, decoded, ticket_policy, delivery))
         return await _acquire_key(key, policy, delivery)
 
 
@@ -163,7 +163,7 @@ async def abandon_ticket(
         if is_given_back:
             await record_given_back(client, ticket)
     finally:
-        await _abandon_guard(guard)
+        await abandon_guard(guard)
     return True
 
 
@@ -223,7 +223,8 @@ def _given_back(client: AnyClient, ticket: Ticket) -> Once | AsyncOnce:
     return client.once(f"{FIELD}_released:{ticket.id}", max(ticket.ttl, _RETENTION_MIN_SECONDS))
 
 
-async def _abandon_guard(guard: AnyGuard) -> None:
+async def abandon_guard(guard: AnyGuard) -> None:
+    """Abandons `guard`, and waits for the release."""
     if isinstance(guard, AsyncGuard):
         await guard._abandon_and_wait()
     else:
@@ -251,25 +252,25 @@ async def _adopt_with_key(
         try:
             adopted = await _adopt(client, ticket, impatient, delivery)
         except BaseException as error:
-            await _abandon_guard(keyed)
+            await abandon_guard(keyed)
             if not isinstance(error, LockHeld) or policy.when_held != "wait":
                 raise
             if _is_overdue(ticket, policy):
-                await _abandon_guard(await _adopt(client, ticket, policy, delivery))
+                await abandon_guard(await _adopt(client, ticket, policy, delivery))
             else:
                 await _wait_until_free(client.mutex(ticket.resource))
             continue
         guard = pair(adopted, keyed)
         if keyed.is_held:
             return guard
-        await _abandon_guard(guard)
+        await abandon_guard(guard)
 
 
 async def _adopt(
     client: AnyClient, ticket: Ticket, policy: Policy, delivery: Delivery, key: Key | None = None
 ) -> AnyGuard:
     """Adopts `ticket`. If the ticket is for the job's `key`, a wait for the lock uses that key."""
-    options = delivery.acquire_options(ticket)
+    options = delivery.adopt_options(ticket)
     lock = client.mutex(ticket.resource) if key is None else _lock_under(key)
     is_overdue = _is_overdue(ticket, policy)
     # Unlike a plain wait, a waiting adoption notices when the lock passes to a queued copy.
@@ -308,7 +309,7 @@ def _is_overdue(ticket: Ticket, policy: Policy) -> bool:
 
 async def _wait_until_free(lock: Lock | AsyncLock) -> None:
     guard: AnyGuard = await settled(lock.acquire())
-    await _abandon_guard(guard)
+    await abandon_guard(guard)
     if Extent.of_key(lock).family != "mutex":
         # A shared lock can be available while the other delivery is still running.
         await pause(lock._client, _POLL_SECONDS)
@@ -367,19 +368,17 @@ def _warn_once(client: AnyClient, ticket: Ticket, message: str) -> None:
 
 async def _acquire_key(key: Key, policy: Policy, delivery: Delivery) -> AnyGuard:
     """Acquires the lock that a job's key produces."""
-    options = delivery.acquire_options()
-    if policy.when_held != "wait":
-        options["wait"] = 0
+    wait = None if policy.when_held == "wait" else 0
 
     async def attempt() -> AnyGuard:
         guard: AnyGuard | None
         try:
             if isinstance(key, (Once, AsyncOnce)):
-                guard = await settled(key.begin(**options))
+                guard = await settled(key.begin(wait=wait))
             elif policy.takes_turns:
                 guard = await _acquire_in_turn(key, delivery)
             else:
-                guard = await settled(key.acquire(**options))
+                guard = await settled(key.acquire(wait=wait))
         except QuorlockError as error:
             if _verdict(error) != "held" or policy.when_held == "wait":
                 raise

@@ -16,6 +16,7 @@ from quorlock.async_guard import AsyncGuard
 from quorlock.errors import ClientClosedError, QuorlockError
 from quorlock.guard import Guard
 from quorlock.integrations._acquiring import (
+    abandon_guard,
     acquire,
     copy_delay,
     pause,
@@ -61,6 +62,9 @@ _MARGIN_SECONDS = 1.0
 
 # The engine's longest pause of 10 minutes, plus time for the queue to return the job to a worker.
 _PAUSE_MAX_SECONDS = 900.0
+
+# The engine's default `ticket_ttl`, for the retry of a job that has only a key.
+_DEFAULT_TICKET_SECONDS = 600.0
 
 
 class OwnMessage(NamedTuple):
@@ -239,7 +243,7 @@ class Attempt(ABC, Generic[G]):
 
         | Outcome | Lock |
         |---|---|
-        | An error after the client was closed | Already released. The job is requeued |
+        | An error after the client was closed | Released. The job is requeued |
         | The job has a ticket, and its queue runs it again | Passes to the next attempt |
         | Its record would skip a message with its ID | Stays queued (run-once ticket), or is released |
         | Any other error | Released, so that the work can run again |
@@ -318,13 +322,15 @@ class Attempt(ABC, Generic[G]):
         self.guard.abandon()
 
     async def requeue_if_closed(self, error: BaseException) -> bool:
-        """Requeues a job that raised after `close()` released its lock. Returns whether it did."""
+        """Requeues a job that raised after its client was closed. Returns whether it did."""
         is_failure = isinstance(error, Exception) and not isinstance(error, self.decisions)
         if not is_failure or self.guard.loss != "closed" or self.is_over:
             return False
         if not self.policy.has_queue or not self.can_requeue():
             return False
         self.policy = self.policy.after_attempts(1)
+        # The next worker can start immediately, and must not find the lock held by this attempt.
+        await abandon_guard(self.guard)
         return await self._requeue(None, is_closed=True)
 
     async def _keep_queued(self, postponed: list[OwnMessage]) -> None:
@@ -348,13 +354,13 @@ class Attempt(ABC, Generic[G]):
         is_finished = work is None or work.has_succeeded()
         if guard.loss is not None and is_finished and not self.can_fail_after_return:
             # The queue counts the job as a success, so a redelivery must not run it again.
-            await settled(cast("object", guard.release()))
+            await settled(cast("object", guard._finish()))
 
     def _publishers_ttl(self) -> float:
         """Returns the publisher's `ticket_ttl`. The ticket of a delayed job also includes the delay."""
         if isinstance(self.first_ttl, (int, float)) and 0 <= self.first_ttl <= TTL_MAX_SECONDS:
             return self.first_ttl
-        return 0.0 if self.ticket is None else Ticket.decode(self.ticket).ttl
+        return _DEFAULT_TICKET_SECONDS if self.ticket is None else Ticket.decode(self.ticket).ttl
 
     async def _store_next_attempt(self, delay: float) -> None:
         try:

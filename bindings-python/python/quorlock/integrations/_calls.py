@@ -119,6 +119,7 @@ async def await_locked(lock: Key, policy: Policy, call: Callable[[], Awaitable[T
             with job_scope(guard):
                 return for_caller(await call(), guard, policy)
     try:
+        guard._native.begin_work()
         with job_scope(guard):
             result = for_caller(await call(), guard, policy)
     except BaseException:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def pair(adopted: Guard | AsyncGuard, keyed: Guard | AsyncGuard) -> Guard | AsyncGuard:
     """Returns a guard that replaces the guards of a job's ticket and of its key."""
     # The locks outlive these two guards.
-    adopted._is_shared = keyed._is_shared = True
+    adopted._owns_lock = keyed._owns_lock = False
     native = cast("NativeGuard", _NativePair(adopted._native, keyed._native))
     return (_AsyncGuardPair if isinstance(adopted, AsyncGuard) else _GuardPair)(adopted._client, native)
 
@@ -145,6 +145,14 @@ class _NativePair:
         for native in self.parts:
             native.skip_final_renewal()
 
+    def begin_work(self) -> None:
+        for native in self.parts:
+            native.begin_work()
+
+    def leave_to_expire(self) -> None:
+        for native in self.parts:
+            native.leave_to_expire()
+
     def reenter(self) -> _NativePair:
         self.check()
         return _NativePair(self.adopted.reenter(), self.keyed.reenter())
@@ -169,6 +177,9 @@ class _NativePair:
 
     def release(self) -> NativeCall:
         return self._end(self.adopted.release, self.keyed.release)
+
+    def finish(self) -> NativeCall:
+        return self._end(self.adopted.finish, self.keyed.finish)
 
     def complete(self) -> NativeCall:
         return self._end(self.adopted.complete, self.keyed.complete)
