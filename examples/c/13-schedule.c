@@ -7,8 +7,8 @@ int main(void) {
     /* Use a unique name so that you can rerun this example. In production, use a fixed name. */
     char name[64];
     snprintf(name, sizeof name, "example:report:%ld", (long)getpid());
-    /* The time for which the timer was set. If your timer does not provide it, pass QUORLOCK_UNSET
-     * to use the current minute. */
+    /* The time for which the timer was set. If your timer does not provide it, pass QUORLOCK_UNSET,
+     * and set the schedule's window_ms to the timer's period. */
     uint64_t due_ms = (uint64_t)time(NULL) * 1000;
 
     for (int replica = 1; replica <= 3; replica++) {

@@ -76,7 +76,7 @@ static quorlock_status settle(const quorlock_guard *guard, void *user_data) {
     freeReplyObject(reply);
     if (is_settled) {
         printf("%s: %s is already settled\n", self->name, order);
-        return QUORLOCK_ALREADY_DONE;
+        return QUORLOCK_OK;
     }
     sleep_ms(self->work_ms);
     /* The lock is renewed automatically, but it can still be lost. Check it before writing. */

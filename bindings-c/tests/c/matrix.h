@@ -81,7 +81,9 @@ static world make_world(void) {
     OK(quorlock_semaphore_inspect(made.client, "shared", 1, &made.slots));
     OK(quorlock_client_health(made.client, &made.health));
     OK(quorlock_client_elect(made.client, "led", NULL, &made.election));
-    OK(quorlock_client_schedule(made.client, "timed", NULL, &made.schedule));
+    quorlock_schedule_options timing = QUORLOCK_SCHEDULE_OPTIONS_INIT;
+    timing.window_ms = 60000;
+    OK(quorlock_client_schedule(made.client, "timed", &timing, &made.schedule));
     add_reports(&made);
     return made;
 }

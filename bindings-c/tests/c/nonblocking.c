@@ -153,6 +153,12 @@ static void release(quorlock_guard *guard) {
     OK(quorlock_guard_free(guard));
 }
 
+static void complete(quorlock_guard *guard) {
+    CHECK(quorlock_guard_is_held(guard));
+    SUCCEED(quorlock_guard_complete_async(guard, queue, NULL));
+    OK(quorlock_guard_free(guard));
+}
+
 static void every_kind_of_lock_is_acquired_and_released(void) {
     const char *names[] = { "c:async:a", "c:async:b" };
     quorlock_acquire_options brief = QUORLOCK_ACQUIRE_OPTIONS_INIT;
@@ -214,10 +220,20 @@ static void jobs_and_tickets_work_when_the_guard_is_freed_early(void) {
     OK(quorlock_guard_detach_async(guard, QUORLOCK_UNSET, queue, NULL));
     OK(quorlock_guard_free(guard));
     quorlock_ticket *ticket = next().ticket;
-    release(SUCCEED(quorlock_client_adopt_async(rival, ticket, NULL, queue, NULL)).guard);
+    complete(SUCCEED(quorlock_client_adopt_async(rival, ticket, NULL, queue, NULL)).guard);
     FINISH(QUORLOCK_NOT_HELD, quorlock_client_adopt_async(rival, ticket, NULL, queue, NULL));
     CHECK(same(last_error().ticket_state, "spent"));
     OK(quorlock_ticket_free(ticket));
+    tear_down();
+}
+
+static void a_release_does_not_record_a_job(void) {
+    set_up();
+    quorlock_guard *guard = SUCCEED(quorlock_once_begin_async(client, "c:async:undecided", 600000, NULL, queue, NULL)).guard;
+    FINISH(QUORLOCK_INVALID_ARGUMENT, quorlock_guard_release_async(guard, queue, NULL));
+    CHECK(same(last_error().field, "release") && !quorlock_guard_is_held(guard));
+    OK(quorlock_guard_free(guard));
+    complete(SUCCEED(quorlock_once_begin_async(rival, "c:async:undecided", 600000, NULL, queue, NULL)).guard);
     tear_down();
 }
 
@@ -293,7 +309,7 @@ static void freeing_the_queue_releases_uncollected_locks(void) {
     OK(quorlock_once_begin_async(client, "c:async:left-job", 600000, NULL, queue, NULL));
     CHECK(is_readable(PATIENCE_MS));
     replace_queue();
-    release(SUCCEED(quorlock_once_begin_async(rival, "c:async:left-job", 600000, NULL, queue, NULL)).guard);
+    complete(SUCCEED(quorlock_once_begin_async(rival, "c:async:left-job", 600000, NULL, queue, NULL)).guard);
 
     OK(quorlock_mutex_acquire(client, "c:async:left-ticket", NULL, &guard));
     OK(quorlock_guard_detach_async(guard, QUORLOCK_UNSET, queue, NULL));
@@ -470,6 +486,7 @@ int main(int argc, char **argv) {
         TEST(one_canceller_cancels_a_thousand_calls),
         TEST(every_kind_of_lock_is_acquired_and_released),
         TEST(jobs_and_tickets_work_when_the_guard_is_freed_early),
+        TEST(a_release_does_not_record_a_job),
         TEST(an_election_reports_its_leader_and_the_loss),
         TEST(waiting_for_a_loss_ends_when_the_guard_is_freed),
         TEST(a_client_is_checked_changed_and_closed),

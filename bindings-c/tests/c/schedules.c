@@ -97,10 +97,12 @@ static void a_queue_receives_the_guard_or_null(void) {
 
 static void a_timer_that_is_faster_than_the_window_gets_one_warning(void) {
     quorlock_client *client = connect_with(NULL);
+    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
     quorlock_schedule *schedule;
     const char *warning;
     uint64_t due_ms;
-    OK(quorlock_client_schedule(client, "c:fast", NULL, &schedule));
+    options.window_ms = 60000;
+    OK(quorlock_client_schedule(client, "c:fast", &options, &schedule));
     OK(quorlock_schedule_warning(schedule, &warning));
     CHECK(warning == NULL);
     for (int tick = 0; tick < 100 && warning == NULL; tick++) {
@@ -135,6 +137,39 @@ static void invalid_options_and_times_are_rejected(void) {
     OK(quorlock_client_schedule(client, "c:invalid", &options, &schedule));
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_begin(schedule, unix_ms() - 2 * HOUR_MS, NULL, &guard));
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_begin(schedule, 0, NULL, &guard));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void every_call_without_a_due_time_requires_a_window(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    uint64_t due_ms;
+    bool done;
+    OK(quorlock_client_schedule(client, "c:no-window", NULL, &schedule));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_begin(schedule, QUORLOCK_UNSET, NULL, &guard));
+    CHECK(guard == NULL && same(last_error().field, "schedule.window_ms"));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_due(schedule, &due_ms));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_is_done(schedule, QUORLOCK_UNSET, &done));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void a_release_does_not_record_a_firing(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    uint64_t due_ms = unix_ms();
+    OK(quorlock_client_schedule(client, "c:released", NULL, &schedule));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_guard_release(guard, NULL));
+    CHECK(same(last_error().field, "release"));
+    OK(quorlock_guard_free(guard));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    OK(quorlock_guard_complete(guard));
+    OK(quorlock_guard_release(guard, NULL));
+    OK(quorlock_guard_free(guard));
     OK(quorlock_schedule_free(schedule));
     OK(quorlock_client_free(client));
 }
@@ -226,12 +261,14 @@ static void a_manual_run_takes_the_mutex_and_replaces_no_firing(void) {
     quorlock_client *client = connect_with(NULL);
     quorlock_completion done = QUORLOCK_COMPLETION_INIT;
     quorlock_run_info info = QUORLOCK_RUN_INFO_INIT;
+    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
     quorlock_schedule *schedule;
     quorlock_guard *guard, *none;
     quorlock_queue *queue;
     uint64_t due_ms, before_ms = unix_ms();
     OK(quorlock_queue_new(NULL, NULL, &queue));
-    OK(quorlock_client_schedule(client, "c:manual", NULL, &schedule));
+    options.window_ms = 60000;
+    OK(quorlock_client_schedule(client, "c:manual", &options, &schedule));
     OK(quorlock_schedule_due(schedule, &due_ms));
     OK(quorlock_schedule_begin_now(schedule, NULL, &guard));
     EXPECT(QUORLOCK_CONTENDED, quorlock_mutex_try_acquire(client, "c:manual", NULL, &none));
@@ -300,6 +337,8 @@ int main(int argc, char **argv) {
         TEST(a_queue_receives_the_guard_or_null),
         TEST(a_timer_that_is_faster_than_the_window_gets_one_warning),
         TEST(invalid_options_and_times_are_rejected),
+        TEST(every_call_without_a_due_time_requires_a_window),
+        TEST(a_release_does_not_record_a_firing),
         TEST(the_last_run_has_its_times_runner_and_outcome),
         TEST(unfinished_firings_are_returned_oldest_first),
         TEST(a_manual_run_takes_the_mutex_and_replaces_no_firing),
