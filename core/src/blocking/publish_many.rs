@@ -6,7 +6,7 @@ use std::thread;
 use crate::blocking::{Client, Guard, Lock, Once};
 use crate::config::PublishOptions;
 use crate::error::{Error, Result};
-use crate::jobs::{BulkPublisher, JobLock, PublishResult, Results};
+use crate::jobs::{BulkPublisher, JobLock, PublishError, PublishResult, Results};
 use crate::runtime::{locked, start_and_wait};
 use crate::types::Ticket;
 
@@ -28,23 +28,26 @@ impl From<Once> for JobLock {
 impl Client {
     /// Publishes many jobs, and returns one result for each. See [`crate::Client::publish_many`].
     ///
-    /// Each send runs on a separate thread, 16 at a time. Overdue sends, and jobs that have waited for another publisher,
+    /// Each send runs on a separate thread, 16 at a time. Overdue sends, and jobs that have waited for their lock,
     /// do not count toward that limit. A thread cannot be cancelled, so the call returns only after every send has.
     ///
     /// # Errors
-    /// Same as [`crate::Client::publish_many`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// Same as [`crate::Client::publish_many`]. Also fails with `InvalidArgument` if you call this blocking method from an
     /// async task.
     pub fn publish_many<D: Send, T: Send, E: From<Error> + Send>(
         &self,
         jobs: impl IntoIterator<Item = (impl Into<JobLock>, D)>,
         options: impl Into<PublishOptions>,
         send: impl Fn(Ticket, D) -> Result<T, E> + Sync,
-    ) -> Result<Vec<PublishResult<T, E>>> {
-        let publisher = BulkPublisher::new(&self.inner)?;
-        publisher.set_window(THREADS);
+    ) -> Result<Vec<PublishResult<T, E>>, PublishError<T, E>> {
         let (mut jobs, mut results) = (jobs.into_iter().fuse(), Results::new(options.into()));
+        let publisher = match BulkPublisher::new(&self.inner) {
+            Ok(publisher) => publisher,
+            Err(error) => return results.finish(Err(error)),
+        };
+        publisher.set_window(THREADS);
         let outcomes = Mutex::new(Vec::new());
-        thread::scope(|scope| {
+        let ended = thread::scope(|scope| {
             loop {
                 let progress = start_and_wait(|| publisher.start_next())?;
                 if progress.wants_jobs && progress.steps.is_empty() {
@@ -61,10 +64,10 @@ impl Client {
                     });
                 }
             }
-        })?;
+        });
         for (number, sent) in locked(&outcomes).drain(..) {
             results.record_send(number, sent);
         }
-        Ok(results.into_list())
+        results.finish(ended)
     }
 }

@@ -26,8 +26,8 @@ impl PublishOptions {
     }
 
     /// Sets how long the job keeps its lock while it waits for a worker, from 10 ms to 24 h. If the lock's own TTL is
-    /// longer, that TTL is used. Default: the lock's TTL. For a run-once job, the default is 10 minutes, and doubles
-    /// each time a ticket expires in the queue. See [`ClientBuilder::ticket_ttl_max`](crate::ClientBuilder::ticket_ttl_max).
+    /// longer, that TTL is used. Default: 10 minutes, and twice as long each time a ticket expires in the queue. See
+    /// [`ClientBuilder::ticket_ttl_max`](crate::ClientBuilder::ticket_ttl_max).
     pub fn ticket_ttl(mut self, ttl: Duration) -> Self {
         self.ticket_ttl = Some(ttl);
         self
@@ -71,17 +71,17 @@ impl PublishOptions {
         let field = "detach.ttl_ms";
         let explicit = self.ticket_ttl.map(|ttl| Ttl::from_duration(field, ttl));
         let explicit = explicit.transpose()?.map(Ttl::as_duration);
-        let queue_wait = match lease.once_retention_ms {
-            None => explicit.unwrap_or(lock_ttl.as_duration()),
-            Some(_) => {
-                let mut ttl = explicit.unwrap_or(Ttl::TEN_MINUTES.as_duration());
-                if expiries > 0 {
-                    ttl = ttl.max(lock_ttl.as_duration()) * 2u32.saturating_pow(expiries);
-                }
-                let max = explicit.max(settings.ticket_ttl_max);
-                ttl.min(max.unwrap_or(Ttl::MAX.as_duration()))
-            }
-        };
+        let mut ttl = explicit.unwrap_or(Ttl::TEN_MINUTES.as_duration());
+        if expiries > 0 {
+            ttl = ttl.max(lock_ttl.as_duration()) * 2u32.saturating_pow(expiries);
+        }
+        // No copy takes over a forwarded run-once ticket, so its job runs only if that ticket outlasts the queue.
+        let must_grow = lease.is_worker && lease.once_retention_ms.is_some();
+        let max = settings.ticket_ttl_max.or(explicit.filter(|_| !must_grow));
+        let queue_wait = ttl.min(
+            max.unwrap_or(Duration::MAX)
+                .max(explicit.unwrap_or_default()),
+        );
         let total = queue_wait.saturating_add(self.delay);
         let total = total.min(self.expires.unwrap_or(total));
         Ttl::from_duration(

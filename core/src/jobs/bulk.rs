@@ -86,8 +86,10 @@ struct State {
     steps: Vec<(u32, Step)>,
     /// The number of jobs that have not had their last step.
     open: usize,
-    /// The number of jobs that have had no step, and do not wait for another publisher.
+    /// The number of jobs that have had no step, and do not wait for their lock.
     unstarted: usize,
+    /// The number of jobs that wait for their lock. They must not delay the next batch.
+    waiting: usize,
     window: Window,
     /// True if a send has timed out since the last [`Progress`]. A blocked caller could not use more locks.
     has_unread_timeout: bool,
@@ -280,7 +282,7 @@ impl Shared {
         let wants_jobs = !state.has_all_jobs
             && !state.is_closed
             && state.unstarted == 0
-            && state.open <= BulkPublisher::BATCH;
+            && state.open - state.waiting <= BulkPublisher::BATCH;
         let steps = std::mem::take(&mut state.steps);
         let is_complete = state.is_closed || state.has_all_jobs && state.open == 0;
         if std::mem::take(&mut state.has_unread_timeout) {
@@ -429,9 +431,15 @@ impl Shared {
         let (keys, mut slot) = (job.request.keys.clone(), Some(slot));
         let on_wait = || {
             slot = None;
-            self.update(|state| state.unstarted -= 1);
+            self.update(|state| {
+                state.unstarted -= 1;
+                state.waiting += 1;
+                u32::try_from(state.waiting - 1).unwrap_or(u32::MAX)
+            })
         };
-        let step = match acquire_and_offer(&self.engine, job, on_wait).await {
+        let result = acquire_and_offer(&self.engine, job, on_wait).await;
+        locked(&self.state).waiting -= usize::from(slot.is_none());
+        let step = match result {
             Ok(Ok(guard)) => {
                 if let Some(job) = probed.filter(|_| slot.is_some()) {
                     let Some(sending) = self.try_take_slot(false) else {

@@ -18,7 +18,7 @@ use crate::jobs::once::{Once, granted_too_late, is_done};
 use crate::locks::Lock;
 use crate::quorum::{Duplicate, Expiries, JobState, read_expiries};
 use crate::runtime::{CallStyle, Pending, forked_error};
-use crate::types::{InjectedBug, Ticket, TicketId, reject_missing_id};
+use crate::types::{InjectedBug, Mode, Ticket, TicketId, reject_missing_id};
 
 impl<K> Lock<K> {
     /// Acquires the lock, and passes it to a job that `send` delivers to a broker. Returns the result of `send`, or
@@ -29,6 +29,8 @@ impl<K> Lock<K> {
     ///
     /// If another publisher is still sending, this call waits for the outcome, and publishes if that send fails or its
     /// process dies. To also reject work that is already done, use [`Once::publish`].
+    ///
+    /// The ticket is valid for 10 minutes by default. If it expires in the queue, the next ticket lasts twice as long.
     ///
     /// ```
     /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -52,6 +54,7 @@ impl<K> Lock<K> {
     /// * The error of `send`.
     /// * `Timeout` if another publisher has not sent its job within the `wait` option, or `Contended` if that option is
     ///   zero. The job may not be queued, so publish it again later.
+    /// * `Config` if the lock's key contains your application's data.
     /// * The errors of [`Lock::try_acquire`].
     ///
     /// After `send` has succeeded, the call does not fail. If too few nodes then extend the lock, the client emits a
@@ -74,7 +77,7 @@ impl<K> Lock<K> {
 
 impl Once {
     /// Passes the job to a worker, like [`Lock::publish`]. Returns `None` without calling `send` if the job is already
-    /// queued, running or done.
+    /// queued, running or done. If other work holds the mutex of the same name, the call waits for up to `wait`.
     ///
     /// The worker's completion records the job as done. The job is then neither published nor run again during its
     /// retention, even if a ticket expired and a second job was published. If the worker abandons its guard, the job
@@ -108,6 +111,9 @@ impl Guard {
     /// A worker uses this to retry its job, or to pass the lock to a following job. The previous ticket stays usable
     /// until `send` has succeeded, so a redelivery can still run its job. A run-once lock has only one completion, so
     /// its previous ticket stays usable until a job completes, which makes all others skip.
+    ///
+    /// The ticket is valid for 10 minutes by default. If a worker's ticket expires in the queue, the next worker's
+    /// ticket lasts twice as long. With a run-once lock, an explicit TTL grows in the same way.
     ///
     /// For a new job, prefer [`Lock::publish`]. Other publishers cannot tell that this guard is publishing, so they
     /// report a duplicate even if `send` fails later.
@@ -299,17 +305,17 @@ fn start_publish<K>(
     );
     lock.client.start_call(call, job, |engine, job| {
         let (calls, ttl) = (Arc::clone(&engine.calls), job.lease.ttl);
-        let offering = async move { Ok(acquire_and_offer(&engine, job, || ()).await?.ok()) };
+        let offering = async move { Ok(acquire_and_offer(&engine, job, || 0).await?.ok()) };
         calls.run_eager((CallStyle::Start, ttl), Box::pin(offering))
     })
 }
 
 /// Returns a guard that has offered its ticket, unless the job is a duplicate. Calls `on_wait` before it waits for
-/// another publisher.
+/// the lock. `on_wait` returns how many other jobs of the caller are waiting.
 pub(super) async fn acquire_and_offer(
     engine: &Arc<Engine>,
     job: Publication,
-    on_wait: impl FnOnce(),
+    on_wait: impl FnOnce() -> u32,
 ) -> Result<Result<Guard, Duplicate>> {
     let keys = job.request.keys.clone();
     let skip = |duplicate| {
@@ -317,14 +323,23 @@ pub(super) async fn acquire_and_offer(
         Err(duplicate)
     };
     let acquiring = acquire_for_publishing(Arc::clone(engine), job.request, job.lease, on_wait);
-    let Some((share, state)) = acquiring.await? else {
-        return Ok(skip(Duplicate::Held));
+    let (share, state) = match acquiring.await? {
+        Ok(acquired) => acquired,
+        Err(duplicate) => return Ok(skip(duplicate)),
     };
     // From here on, dropping the guard releases the lock without recording the job.
     let guard = Guard::new(engine, share);
     let state = match state {
+        _ if guard.lease().mode() == Some(Mode::Read) => JobState::Due(None),
         Some(state) => state,
-        None if job.lease.once_retention_ms.is_none() => JobState::Due(None),
+        None if job.lease.once_retention_ms.is_none() => {
+            let (nodes, keys) = (engine.membership.current(), &guard.lease().held.keys);
+            match Box::pin(read_expiries(&nodes, keys)).await {
+                // Only the run-once job of the same name is paused.
+                JobState::Paused => JobState::Due(None),
+                state => state,
+            }
+        }
         None => Box::pin(read_job_state(engine, &guard)).await?,
     };
     let expiries = match state {

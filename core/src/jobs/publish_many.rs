@@ -1,6 +1,7 @@
 //! [`Client::publish_many`], which connects an iterator of jobs and a function that sends them to a [`BulkPublisher`].
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -24,6 +25,87 @@ pub enum PublishResult<T, E> {
     Done,
     /// The job may not be queued. Publish it again later.
     Failed(E),
+}
+
+/// The error of [`Client::publish_many`] if a job may not be queued. It has the results of all jobs.
+///
+/// `?` converts it into a boxed error, or into Quorlock's [`Error`] if `E` is that type. For your own error type, use
+/// [`PublishError::into_error`].
+pub struct PublishError<T, E> {
+    results: Vec<PublishResult<T, E>>,
+    /// The error that has ended the call early. If it is `None`, a job has failed.
+    interruption: Option<E>,
+}
+
+impl<T, E> PublishError<T, E> {
+    /// Returns one result for each job, in the order of the jobs. If the client was closed during the call, the jobs
+    /// that the call had not read yet have no result.
+    pub fn results(&self) -> &[PublishResult<T, E>] {
+        &self.results
+    }
+
+    /// Returns [`PublishError::results`] by value.
+    pub fn into_results(self) -> Vec<PublishResult<T, E>> {
+        self.results
+    }
+
+    /// Returns the error that has ended the call early, or otherwise the error of the first failed job.
+    pub fn error(&self) -> &E {
+        let first = self.interruption.as_ref().or(self.failures().next());
+        first.expect("the call or a job has failed")
+    }
+
+    /// Returns [`PublishError::error`] by value.
+    pub fn into_error(self) -> E {
+        let first = self.results.into_iter().find_map(|result| match result {
+            PublishResult::Failed(error) => Some(error),
+            _ => None,
+        });
+        let first = self.interruption.or(first);
+        first.expect("the call or a job has failed")
+    }
+
+    fn failures(&self) -> impl Iterator<Item = &E> {
+        self.results.iter().filter_map(|result| match result {
+            PublishResult::Failed(error) => Some(error),
+            _ => None,
+        })
+    }
+
+    fn summary(&self) -> String {
+        let (failed, total) = (self.failures().count(), self.results.len());
+        match self.interruption {
+            Some(_) => "Publishing has stopped early, so publish the jobs again".to_owned(),
+            None => format!("{failed} of {total} jobs may not be queued, so publish them again"),
+        }
+    }
+}
+
+impl<T, E: fmt::Display> fmt::Display for PublishError<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. First error: {}", self.summary(), self.error())
+    }
+}
+
+// The results are omitted, because they can be many, and can contain tickets.
+impl<T, E: fmt::Debug> fmt::Debug for PublishError<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PublishError")
+            .field("jobs", &self.results.len())
+            .field("failed", &self.failures().count())
+            .field("error", self.error())
+            .finish_non_exhaustive()
+    }
+}
+
+// A `source` would require that `E` implements this trait, which boxed errors do not.
+impl<T, E: fmt::Debug + fmt::Display> std::error::Error for PublishError<T, E> {}
+
+impl<T> From<PublishError<T, Error>> for Error {
+    fn from(error: PublishError<T, Error>) -> Self {
+        let summary = error.summary();
+        error.into_error().with_advice(&summary)
+    }
 }
 
 impl Client {
@@ -55,16 +137,28 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Closed` if the client is closed. All other errors are results of single jobs.
+    /// A [`PublishError`] with all results if any job has failed. The call tries every job first, unless the client is closed.
     pub async fn publish_many<D, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         // Naming the iterator lets the compiler prove that the future is `Send` if a closure in `jobs` borrows.
         jobs: impl IntoIterator<IntoIter = impl Iterator<Item = (impl Into<JobLock>, D)>>,
         options: impl Into<PublishOptions>,
+        send: impl FnMut(Ticket, D) -> F,
+    ) -> Result<Vec<PublishResult<T, E>>, PublishError<T, E>> {
+        let mut results = Results::new(options.into());
+        let ended = self
+            .send_all(jobs.into_iter().fuse(), &mut results, send)
+            .await;
+        results.finish(ended)
+    }
+
+    async fn send_all<D, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        mut jobs: impl Iterator<Item = (impl Into<JobLock>, D)>,
+        results: &mut Results<D, T, E>,
         mut send: impl FnMut(Ticket, D) -> F,
-    ) -> Result<Vec<PublishResult<T, E>>> {
+    ) -> Result<()> {
         let publisher = BulkPublisher::new(self)?;
-        let (mut jobs, mut results) = (jobs.into_iter().fuse(), Results::new(options.into()));
         let mut sends = FuturesUnordered::new();
         loop {
             let mut next = publisher.start_next();
@@ -81,7 +175,7 @@ impl Client {
             if progress.wants_jobs && progress.steps.is_empty() {
                 results.add_batch(&publisher, &mut jobs);
             } else if progress.steps.is_empty() {
-                return Ok(results.into_list());
+                return Ok(());
             }
             for (number, guard, data) in results.record(progress) {
                 let sending = send(guard.require_offered_ticket()?, data);
@@ -153,8 +247,28 @@ impl<D, T, E: From<Error>> Results<D, T, E> {
         self.results[number as usize].get_or_insert(result);
     }
 
-    /// Returns the results of a complete call, in which every job has one.
-    pub(crate) fn into_list(self) -> Vec<PublishResult<T, E>> {
-        self.results.into_iter().flatten().collect()
+    /// Returns the result of a call that has `ended` in this way. After an error, the unfinished jobs fail with it.
+    pub(crate) fn finish(
+        self,
+        ended: Result<()>,
+    ) -> Result<Vec<PublishResult<T, E>>, PublishError<T, E>> {
+        let unfinished = || {
+            ended
+                .clone()
+                .err()
+                .map(|error| PublishResult::Failed(error.into()))
+        };
+        let results = self
+            .results
+            .into_iter()
+            .filter_map(|result| result.or_else(unfinished));
+        let error = PublishError {
+            results: results.collect(),
+            interruption: ended.err().map(E::from),
+        };
+        match error.interruption.is_some() || error.failures().next().is_some() {
+            true => Err(error),
+            false => Ok(error.results),
+        }
     }
 }

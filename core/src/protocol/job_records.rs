@@ -1,4 +1,4 @@
-//! The arguments of the commands that read and write the records of a run-once job.
+//! The arguments of the commands that read and write the records of a queued job.
 
 use crate::types::OwnerToken;
 
@@ -33,7 +33,7 @@ pub enum ExpiryReset {
     Always,
 }
 
-/// An operation on the expiry record of a run-once lock.
+/// An operation on the expiry record or the forwarding record of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpiryAction {
     /// Reads the record, and the mark that pauses publishers.
@@ -49,9 +49,20 @@ pub enum ExpiryAction {
     },
     /// Deletes the record.
     Clear,
+    /// Writes the forwarding record if the lock still has this owner.
+    StoreForwarded {
+        /// The worker that has forwarded the job.
+        owner: OwnerToken,
+        /// The number of forwarded tickets that expired before this one.
+        count: u32,
+        /// The record's TTL in milliseconds.
+        ms: u64,
+    },
+    /// Deletes the forwarding record.
+    ClearForwarded,
 }
 
-/// The ticket note and the expiry record of a new run-once job.
+/// The ticket note and the expiry record of a new job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobRecords {
     /// The encoded ticket. This is a secret.

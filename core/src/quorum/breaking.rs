@@ -26,7 +26,7 @@ use crate::quorum::failure::no_quorum_message;
 use crate::quorum::holders::{Holder, LockReading, ask_all, failures, read_lock};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{Membership, NodeSet};
-use crate::quorum::queued::{clear_expiries, mark_displaced};
+use crate::quorum::queued::{clear_expiries, clear_forwarded, mark_displaced};
 use crate::quorum::release::start_release;
 use crate::quorum::round::Sent;
 use crate::types::{
@@ -185,7 +185,10 @@ pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -
     // which is true only for a run-once lock.
     if ticket.is_once() {
         mark_displaced(nodes, &keys, ticket);
+    }
+    if ticket.excludes_copies() {
         clear_expiries(nodes, &keys);
+        clear_forwarded(nodes, &keys);
     }
     let failed = delete_holder(nodes, &Holder { keys, ..holder }, &before.sent).await;
     let mut after = read().await;

@@ -29,6 +29,7 @@ use crate::quorum::claim_failure::{ClaimFailure, Evidence, Refusals};
 use crate::quorum::node_set::{NodeMask, NodeSet};
 use crate::quorum::once::EarlyCheck;
 use crate::quorum::queue_node::{queue_node_reply, queue_nodes, witnesses};
+use crate::quorum::queued::{Count, CountCheck, Expiries, JobState};
 use crate::quorum::release::{downgrade, undo_claim};
 use crate::quorum::reservation::Reservation;
 use crate::quorum::round::RoundEvent;
@@ -130,6 +131,8 @@ struct Attempt<'a> {
     reservations: Vec<Reservation>,
     /// Set if the caller publishes a run-once job.
     job_check: Option<Box<EarlyCheck<'a>>>,
+    /// Set if the caller publishes another job.
+    expiry_check: Option<Box<CountCheck<'a>>>,
     won: bool,
 }
 
@@ -193,19 +196,27 @@ impl<'a> Attempt<'a> {
             holders: Vec::new(),
             reservations: Vec::new(),
             job_check: None,
+            expiry_check: None,
             won: false,
         };
-        match options.is_publisher && options.once_retention_ms.is_some() {
-            true => Batch::together(|| attempt.send_with_job_check(claim)),
+        match options.is_publisher && !claim.keys.is_slot_choice_pending() {
+            true => Batch::together(|| attempt.send_as_publisher(claim, options)),
             false => attempt.send_first_requests(claim),
         }
         attempt
     }
 
-    fn send_with_job_check(&mut self, claim: Claim) {
-        self.send_first_requests(claim);
-        let check = EarlyCheck::start(self.ballot.nodes, &self.ballot.held);
-        self.job_check = Some(Box::new(check));
+    /// Sends the claim together with the reads that a publisher needs.
+    fn send_as_publisher(&mut self, claim: Claim, options: &LeaseOptions) {
+        let nodes = self.ballot.nodes;
+        if options.once_retention_ms.is_some() {
+            self.send_first_requests(claim);
+            self.job_check = Some(Box::new(EarlyCheck::start(nodes, &self.ballot.held)));
+        } else {
+            let check = CountCheck::start(nodes, &claim.keys, claim.keys.expiries());
+            self.expiry_check = Some(Box::new(check));
+            self.send_first_requests(claim);
+        }
     }
 
     fn queue_node(&self) -> Option<usize> {
@@ -559,6 +570,9 @@ impl<'a> Attempt<'a> {
             Ok(mut won) => {
                 if let Some(check) = self.job_check.take() {
                     won.job = Box::pin(check.finish(self.ballot.nodes, &won.held)).await;
+                }
+                if self.expiry_check.take().map(|check| check.finish()) == Some(Count::Missing) {
+                    won.job = Some(JobState::Due(Some(Expiries::default())));
                 }
                 self.won = true;
                 let vote = self.queue_node().map(|node| self.ballot.tally.vote(node));

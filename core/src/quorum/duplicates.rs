@@ -6,27 +6,54 @@
 use std::sync::Arc;
 
 use crate::protocol::{Command, Reply, StoredValue};
-use crate::quorum::holders::{ask_all, read_ticket_note};
+use crate::quorum::holders::{Holder, ask_all, read_ticket_note};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
-use crate::types::{InjectedBug, Keys, OwnerToken, Ticket, TicketId, is_own_format};
+use crate::types::{InjectedBug, Keys, OwnerToken, Ticket, TicketId, Ttl, is_newer_format};
 
 /// The reason why a job is not published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Duplicate {
-    /// The lock belongs to a queued job, a running job or an ordinary holder.
+    /// The lock belongs to a queued or running job. Unless the job runs once, any other holder also counts.
     Held,
     /// The run-once job is done.
     Done,
 }
 
-/// Returns true if `holder`, the value of the mutex `keys` on a majority, makes another job a duplicate. A publisher
-/// does so only after it has sent its job. A value in another format needs a full read, because it may not be a lock.
-pub async fn is_duplicate_of(nodes: &NodeSet, keys: &Keys, holder: &[u8]) -> bool {
-    match publisher_of(nodes, holder) {
-        Some(publisher) => read_ticket_note(nodes, keys, &publisher).await.is_some(),
-        None => is_own_format(holder),
+/// What the value of a mutex shows about another job for that lock.
+enum Evidence {
+    /// The job is a duplicate.
+    Duplicate,
+    /// The job is a duplicate if this owner has a ticket note that [`is_same_work`].
+    NeedsNote(OwnerToken),
+    /// The value may not be a lock, so it needs a full read.
+    Unknown,
+}
+
+/// Returns true if `holder`, the value of the mutex `keys` on a majority, is known to make another job a duplicate.
+pub async fn is_duplicate_of(nodes: &NodeSet, keys: &Keys, holder: &[u8], is_once: bool) -> bool {
+    match evidence(nodes, holder, is_once) {
+        Evidence::Duplicate => true,
+        Evidence::NeedsNote(owner) => {
+            let note = read_ticket_note(nodes, keys, &owner).await;
+            note.is_some_and(|ticket| is_same_work(&ticket, is_once))
+        }
+        Evidence::Unknown => false,
     }
+}
+
+/// Returns true if `holder` is the application's data. Another library can hold the lock during a migration, so a
+/// random token that expires within a day counts as a lock.
+pub fn is_data(nodes: &NodeSet, holder: &Holder) -> bool {
+    let is_quorlock = holder.tokens().next().is_some() || is_newer_format(&holder.identity);
+    // A node also reports no TTL if its ACL denies `PTTL`. The permissions for a queue include that command.
+    let reports_ttls = holder.entries.iter().all(|entry| {
+        let capabilities = nodes.server(entry.node, &holder.keys).capabilities();
+        capabilities.is_some_and(|known| known.queue)
+    });
+    let remaining = holder.remaining(nodes);
+    let may_expire = !reports_ttls || remaining.is_some_and(|left| left <= Ttl::MAX.as_duration());
+    holder.keys.is_mutex() && !is_quorlock && !(may_expire && is_random_token(&holder.identity))
 }
 
 /// Returns for each job whether it is known to be a duplicate, or `None` if no majority responds. Takes two round
@@ -49,7 +76,7 @@ pub async fn find_duplicates(
         return None;
     }
     let mut found = vec![None; jobs.len()];
-    let (mut publishers, mut at, mut has_full_read) = (Vec::new(), 0, false);
+    let (mut publishers, mut at) = (Vec::new(), 0);
     for (job, (_, is_once)) in jobs.iter().enumerate() {
         let holder = of_majority(nodes, &replies, at);
         let marks = if *is_once {
@@ -62,11 +89,10 @@ pub async fn find_duplicates(
         if marks == replies.len() {
             found[job] = Some(Duplicate::Done);
         } else if let Some(holder) = holder {
-            match publisher_of(nodes, holder) {
-                Some(publisher) => publishers.push((job, publisher)),
-                // One full read can warn about the application's data. More would be slow during a migration.
-                None if !is_own_format(holder) && !has_full_read => has_full_read = true,
-                None => found[job] = Some(Duplicate::Held),
+            match evidence(nodes, holder, *is_once) {
+                Evidence::Duplicate => found[job] = Some(Duplicate::Held),
+                Evidence::NeedsNote(owner) => publishers.push((job, owner)),
+                Evidence::Unknown => {}
             }
         }
     }
@@ -81,8 +107,9 @@ pub async fn find_duplicates(
         let replies: Vec<_> = replies.into_iter().map(|(_, values)| values).collect();
         for (at, (job, publisher)) in publishers.iter().enumerate() {
             let is_note = |note: &[u8]| {
-                Ticket::decode(&String::from_utf8_lossy(note))
-                    .is_ok_and(|ticket| ticket.token == *publisher)
+                Ticket::decode(&String::from_utf8_lossy(note)).is_ok_and(|ticket| {
+                    ticket.token == *publisher && is_same_work(&ticket, jobs[*job].1)
+                })
             };
             found[*job] = present(&replies, at)
                 .any(is_note)
@@ -93,11 +120,42 @@ pub async fn find_duplicates(
     Some(found)
 }
 
-/// Returns the token in a lock's value if it belongs to a publisher, whose job may never be sent.
-fn publisher_of(nodes: &NodeSet, value: &[u8]) -> Option<OwnerToken> {
-    let token = OwnerToken::parse(std::str::from_utf8(value).ok()?)?;
-    let ignores_notes = nodes.env.bugs.has(InjectedBug::DuplicateWithoutNote);
-    (token.is_publisher() && !ignores_notes).then_some(token)
+fn evidence(nodes: &NodeSet, value: &[u8], is_once: bool) -> Evidence {
+    let Some(owner) = std::str::from_utf8(value).ok().and_then(OwnerToken::parse) else {
+        return Evidence::Unknown;
+    };
+    let needs_note = match owner.is_publisher() {
+        // A publisher may never send its job.
+        true => !nodes.env.bugs.has(InjectedBug::DuplicateWithoutNote),
+        // A failed job that is kept queued has the token of an ordinary holder.
+        false => is_once && !owner.runs_once_job(),
+    };
+    match needs_note {
+        true => Evidence::NeedsNote(owner),
+        false => Evidence::Duplicate,
+    }
+}
+
+/// Returns true if the `queued` job makes another job a duplicate. Only a run-once ticket records a run-once job as done.
+fn is_same_work(queued: &Ticket, is_once: bool) -> bool {
+    queued.is_once() || !is_once
+}
+
+/// Returns true if `value` resembles a UUID, or random bytes in hex or Base64, possibly with a prefix or a suffix.
+fn is_random_token(value: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_+/=:.".contains(byte);
+    let is_random = |part: &[u8]| {
+        let is_separator = |byte: &u8| b"-_/".contains(byte);
+        let has_only = |is_letter: fn(&u8) -> bool| {
+            part.iter()
+                .all(|byte| is_letter(byte) || is_separator(byte))
+        };
+        let is_words = part.iter().any(is_separator)
+            && (has_only(u8::is_ascii_lowercase) || has_only(u8::is_ascii_uppercase));
+        part.len() >= 16 && !is_words
+    };
+    let mut parts = value.split(|byte| b":.".contains(byte));
+    value.len() <= 128 && value.iter().all(is_allowed) && parts.any(is_random)
 }
 
 /// Reads `names` on all nodes, or on `only` one. Returns each node that has responded with its values, fastest first.

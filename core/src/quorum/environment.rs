@@ -121,8 +121,9 @@ impl Environment {
         }
         // A schedule's firing is not marked, because the run history describes it.
         let runs_once = options.once_retention_ms.is_some() && options.firing_ms.is_none();
-        match options.is_worker || runs_once {
+        match runs_once {
             true => self.fresh_token().with_job_mark(),
+            false if options.is_worker => self.fresh_token().with_plain_job_mark(),
             false => self.fresh_token(),
         }
     }

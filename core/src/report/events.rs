@@ -42,7 +42,6 @@ const TICKET_EXPIRED: &str = "ticket_expired";
 const UNCONFIRMED: &str = "ticket_not_confirmed";
 
 // The names of the warnings about jobs that do not run, or that may run twice.
-pub(super) const KEY_COLLISION: &str = "key_collision";
 pub(super) const OVERTAKEN: &str = "ticket_overtaken";
 pub(super) const PAUSED: &str = "job_paused";
 pub(super) const NOT_RECORDED: &str = "job_not_recorded";
@@ -229,7 +228,6 @@ impl Event {
             EventKind::Warned if self.detail == UNCONFIRMED => {
                 ("QUORLOCK_TICKET_NOT_CONFIRMED", None)
             }
-            EventKind::Warned if self.detail == KEY_COLLISION => ("QUORLOCK_KEY_COLLISION", None),
             EventKind::Warned if self.detail == OVERTAKEN => ("QUORLOCK_TICKET_OVERTAKEN", None),
             EventKind::Warned if self.detail == PAUSED => ("QUORLOCK_JOB_PAUSED", None),
             EventKind::Warned if self.detail == NOT_RECORDED => ("QUORLOCK_JOB_NOT_RECORDED", None),
@@ -360,8 +358,6 @@ pub(crate) struct EventEmitter {
     has_long_ttl_warning: AtomicBool,
     /// True once the `ticket_expired` warning was emitted.
     has_ticket_warning: AtomicBool,
-    /// True once the `key_collision` warning was emitted.
-    pub(super) has_collision_warning: AtomicBool,
     /// True once the `ticket_overtaken` warning was emitted.
     pub(super) has_overtaken_warning: AtomicBool,
     /// True once the `job_paused` warning was emitted.
@@ -380,7 +376,6 @@ impl EventEmitter {
             has_snapshot_warning: AtomicBool::new(false),
             has_long_ttl_warning: AtomicBool::new(false),
             has_ticket_warning: AtomicBool::new(false),
-            has_collision_warning: AtomicBool::new(false),
             has_overtaken_warning: AtomicBool::new(false),
             has_pause_warning: AtomicBool::new(false),
             has_record_warning: AtomicBool::new(false),
@@ -481,14 +476,20 @@ impl EventEmitter {
     }
 
     /// Counts a run-once ticket that expired in the queue, and warns about this client's first one.
-    pub(crate) fn ticket_expired(&self, keys: &Keys) {
+    pub(crate) fn ticket_expired(&self, keys: &Keys, is_once: bool) {
         self.counters.tickets_expired.add(1);
         counter!("quorlock_tickets_expired_total").increment(1);
         if !self.has_ticket_warning.swap(true, Ordering::Relaxed) {
+            let consequence = match is_once {
+                true => {
+                    "After one of the jobs has completed, the others are skipped for the lock's retention"
+                }
+                false => "Both jobs can run, one after the other",
+            };
             let cause = format!(
                 "lock {:?}: a job's ticket expired in the queue, so the job was published again. Check whether \
-                 workers are behind or stopped, or the queue has lost jobs. After one of the jobs has completed, the \
-                 others are skipped for the lock's retention. The client's statistics count further expired tickets",
+                 workers are behind or stopped, or the queue has lost jobs. {consequence}. The client's statistics \
+                 count further expired tickets",
                 keys.name()
             );
             self.lock_warned(keys, TICKET_EXPIRED, cause);

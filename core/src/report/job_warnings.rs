@@ -3,23 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::report::events::{EventEmitter, KEY_COLLISION, NOT_RECORDED, OVERTAKEN, PAUSED};
+use crate::report::events::{EventEmitter, NOT_RECORDED, OVERTAKEN, PAUSED};
 use crate::types::Keys;
 
 impl EventEmitter {
-    /// Reports the first job of this client that was not published because its lock's key contains other data.
-    pub(crate) fn key_collision(&self, keys: &Keys) {
-        if !self.has_collision_warning.swap(true, Ordering::Relaxed) {
-            let cause = format!(
-                "a job was not published, because the Redis key {:?} contains data that is not a Quorlock lock. The \
-                 job is reported as a duplicate while that key exists. Use another lock name, or set key_prefix in \
-                 all publishers and workers",
-                keys.lock()
-            );
-            self.lock_warned(keys, KEY_COLLISION, cause);
-        }
-    }
-
     /// Returns true if [`EventEmitter::ticket_overtaken`] has emitted its warning.
     pub(crate) fn has_overtaken_warning(&self) -> bool {
         self.has_overtaken_warning.load(Ordering::Relaxed)

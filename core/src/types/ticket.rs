@@ -147,6 +147,11 @@ impl Ticket {
         }
     }
 
+    /// Returns true if the lock can keep another job from running. A read lock cannot, so its tickets do not grow.
+    pub(crate) fn excludes_copies(&self) -> bool {
+        self.mode() != Some(Mode::Read)
+    }
+
     /// Returns the keys of the ticket's lock under the key prefix `prefix`.
     pub(crate) fn keys(&self, prefix: &str) -> Result<Keys> {
         match &self.kind {

@@ -3,8 +3,10 @@
 mod crashes;
 mod delivery;
 mod forget;
+mod growth;
 mod keep_queued;
 mod once;
+mod other_holders;
 mod publish;
 mod publish_many;
 mod publish_round_trips;

@@ -30,7 +30,7 @@ fn options() -> PublishOptions {
     PublishOptions::new().ticket_ttl(TICKET_TTL)
 }
 
-fn lock(client: &Client, kind: &str) -> Lock {
+pub(super) fn lock(client: &Client, kind: &str) -> Lock {
     match kind {
         "mutex" => client.mutex(kind).into_any(),
         "multi" => client.multi([kind, "second"]).into_any(),
@@ -365,8 +365,8 @@ async fn failed_adoption_of_an_expired_ticket_deletes_its_remaining_keys() {
 async fn ticket_ttl_includes_the_job_delay_and_stays_between_the_lock_ttl_and_one_day() {
     let client = Servers::start().healthy_client();
     let cases = [
-        (PublishOptions::new(), TTL),
-        (PublishOptions::new().delay(SECOND), TTL + SECOND),
+        (PublishOptions::new(), TICKET_TTL),
+        (PublishOptions::new().delay(SECOND), TICKET_TTL + SECOND),
         (options().delay(WEEK), WEEK / 7),
         (options().expires(2 * TTL), 2 * TTL),
         (options().expires(SECOND), TTL),

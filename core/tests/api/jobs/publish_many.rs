@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use quorlock::testing::protocol::Command;
 use quorlock::{
-    AcquireOptions, BulkPublisher, Client, Error, ErrorKind, JobLock, Once, PublishOptions,
-    PublishResult, Result, Step, Ticket, blocking,
+    AcquireOptions, BulkPublisher, Client, Error, ErrorKind, JobLock, Once, PublishError,
+    PublishOptions, PublishResult, Result, Step, Ticket, blocking,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -34,18 +34,25 @@ enum Status {
 }
 use Status::{Done, Failed, Held, Published};
 
-fn statuses<T>(results: Result<Vec<PublishResult<T, Error>>>) -> Vec<Status> {
+type Call<T> = Result<Vec<PublishResult<T, Error>>, PublishError<T, Error>>;
+
+/// Returns the results of a call, and checks that the call has failed exactly if a row has.
+fn all_results<T>(call: Call<T>) -> Vec<PublishResult<T, Error>> {
+    let has_failed = call.is_err();
+    let results = call.unwrap_or_else(PublishError::into_results);
+    let is_failure = |result: &_| matches!(result, PublishResult::Failed(_));
+    assert_eq!(has_failed, results.iter().any(is_failure));
+    results
+}
+
+fn statuses<T>(results: Call<T>) -> Vec<Status> {
     let status = |result| match result {
         PublishResult::Published(_) => Published,
         PublishResult::Held => Held,
         PublishResult::Done => Done,
         PublishResult::Failed(error) => Failed(Error::kind(&error)),
     };
-    results
-        .expect("client is open")
-        .into_iter()
-        .map(status)
-        .collect()
+    all_results(results).into_iter().map(status).collect()
 }
 
 fn payment(client: &Client, row: usize) -> Once {
@@ -158,6 +165,87 @@ async fn invalid_row_fails_and_the_other_rows_are_published() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn error_of_a_failed_row_converts_with_the_question_mark_and_shows_no_ticket() {
+    type Boxed = Box<dyn std::error::Error + Send + Sync>;
+    let client = Servers::start().healthy_client();
+    let jobs = |name| [name, ""].map(|name| (client.once(name, WEEK), ()));
+    let own = async {
+        let send = |ticket, ()| ready(Ok::<_, Error>(ticket));
+        Ok::<_, Error>(client.publish_many(jobs("a"), (), send).await?)
+    };
+    let own = own.await.expect_err("a row is invalid");
+    assert_eq!(
+        (own.kind(), own.field()),
+        (ErrorKind::InvalidArgument, Some("name"))
+    );
+    let boxed = async {
+        let send = |ticket: Ticket, ()| ready(Ok::<_, Boxed>(ticket.encode()));
+        Ok::<_, Boxed>(client.publish_many(jobs("b"), (), send).await?)
+    };
+    let boxed = boxed.await.expect_err("a row is invalid");
+    for text in [own.to_string(), boxed.to_string()] {
+        assert!(
+            text.contains("1 of 2 jobs") && text.contains("must not be empty"),
+            "{text}"
+        );
+    }
+    assert!(!format!("{boxed} {boxed:?}").contains("qlt2"));
+}
+
+/// Publishes `blocked` rows whose names have a mutex, and then a free row. Returns how many times a lock was inspected.
+async fn check_rows_behind_mutexes(blocked: usize) -> usize {
+    let mut servers = Servers::start();
+    servers.size = 1;
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&reads);
+    let client = servers.client(move |_, command| {
+        let is_read = matches!(command, Command::Inspect { .. });
+        counter.fetch_add(is_read.into(), Ordering::SeqCst);
+        Delivery::Normal
+    });
+    let editor = servers.healthy_client();
+    let mut edits = Vec::new();
+    for row in 0..blocked {
+        let mutex = editor.mutex(payment(&editor, row).name());
+        edits.push(mutex.acquire(()).await.expect("free"));
+    }
+    let start = Instant::now();
+    let send = |_, _| ready(Ok::<_, Error>(start.elapsed().as_secs()));
+    let options = PublishOptions::new().acquire(AcquireOptions::new().wait(3 * SECOND));
+    let publishing = client.publish_many(payments(&client, 0..=blocked), options, send);
+    let releasing = async {
+        sleep(SECOND).await;
+        drop(edits.remove(0));
+    };
+    let (results, ()) = tokio::join!(publishing, releasing);
+    let all = results
+        .as_ref()
+        .expect_err("most mutexes stay held")
+        .results();
+    assert!(matches!(all[0], PublishResult::Published(1)));
+    assert!(matches!(all[blocked], PublishResult::Published(0)));
+    assert_eq!(
+        statuses(results)[1..blocked],
+        vec![Failed(ErrorKind::Timeout); blocked - 1]
+    );
+    assert_eq!(start.elapsed().as_secs(), 3);
+    reads.load(Ordering::SeqCst)
+}
+
+#[tokio::test(start_paused = true)]
+async fn window_of_rows_that_wait_for_a_mutex_delays_no_other_row() {
+    check_rows_behind_mutexes(WINDOW).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long: slow"]
+async fn batches_of_rows_that_wait_for_a_mutex_delay_no_other_row_and_poll_less() {
+    let reads = check_rows_behind_mutexes(2 * BATCH).await;
+    // A single call polls more than 20 times.
+    assert!(reads < 10 * 2 * BATCH, "{reads}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn failing_and_hanging_sends_fail_only_their_rows() {
     let client = Servers::start().healthy_client();
     let start = Instant::now();
@@ -173,7 +261,7 @@ async fn failing_and_hanging_sends_fail_only_their_rows() {
     assert_eq!(start.elapsed().as_secs(), TTL.as_secs());
     let is_prompt = |result: &_| matches!(result, PublishResult::Published(Duration::ZERO));
     assert!(
-        results.as_ref().expect("client is open")[2..]
+        results.as_ref().expect_err("two rows fail").results()[2..]
             .iter()
             .all(is_prompt)
     );
@@ -309,7 +397,12 @@ async fn cancelled_call_and_closed_client_leave_no_lock_and_no_completion() {
         assert_eq!(lock_counts(&servers), [WINDOW; 3]);
         if closes {
             assert!(client.close(SECOND).await.expect("client is open"));
-            assert_eq!(call.await.expect_err("closed").kind(), ErrorKind::Closed);
+            let error = call.await.expect_err("closed");
+            assert_eq!(error.error().kind(), ErrorKind::Closed);
+            assert_eq!(
+                statuses(Err(error)),
+                [Failed(ErrorKind::Closed); WINDOW + 10]
+            );
         } else {
             drop(call);
         }
@@ -359,10 +452,7 @@ async fn each_error_in_an_outage_names_its_own_lock() {
     let servers = Servers::start();
     let client = client_without(&servers, &[0, 1]);
     let jobs = payments(&client, 0..2 * WINDOW);
-    let results = client
-        .publish_many(jobs, (), accept)
-        .await
-        .expect("client is open");
+    let results = all_results(client.publish_many(jobs, (), accept).await);
     for (row, result) in results.iter().enumerate() {
         let PublishResult::Failed(error) = result else {
             panic!("row {row} has not failed");

@@ -1,5 +1,6 @@
 //! Tests how many consecutive round trips publishing takes. Every reply takes one unit of virtual time.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use quorlock::testing::config::Settings;
@@ -7,6 +8,8 @@ use quorlock::testing::protocol::Command;
 use quorlock::{AcquireOptions, Client, PublishOptions, PublishResult, Result, Ticket};
 use tokio::time::{Instant, sleep};
 
+use crate::acquire::break_lock::KINDS;
+use crate::jobs::publish::lock;
 use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const ROUND_TRIP: Duration = Duration::from_millis(5);
@@ -24,7 +27,7 @@ async fn keep(ticket: Ticket) -> Result<Ticket> {
     Ok(ticket)
 }
 
-async fn round_trips<T>(call: impl Future<Output = Result<T>>) -> (u128, T) {
+async fn round_trips<T, E: Debug>(call: impl Future<Output = Result<T, E>>) -> (u128, T) {
     // Background work of an earlier call must not delay this call.
     sleep(10 * ROUND_TRIP).await;
     let start = Instant::now();
@@ -47,6 +50,24 @@ async fn new_job_takes_one_round_trip_and_a_duplicate_at_most_two() {
             (new, queued, running, done),
             (1, (2, None), (1, None), (2, None)),
             "{size} nodes"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_with_another_lock_is_sent_after_one_round_trip() {
+    for (size, kind) in [1, 3]
+        .into_iter()
+        .flat_map(|size| KINDS.map(|kind| (size, kind)))
+    {
+        let (_, client) = clients(size);
+        let lock = lock(&client, kind);
+        // The second round trip confirms the job.
+        let (count, ticket) = round_trips(lock.publish((), keep)).await;
+        assert_eq!(
+            (count, ticket.is_some()),
+            (2, true),
+            "{kind} on {size} nodes"
         );
     }
 }

@@ -283,7 +283,7 @@ async fn takeover_fails_if_the_holder_is_running_or_either_ticket_is_not_run_onc
     let other_work = client.mutex("payment").publish((), keep).await;
     let other_work = other_work.expect("no faults").expect("free");
     assert_contended(deliver(&client, &first).await);
-    sleep(TTL + SECOND).await;
+    sleep(other_work.ttl() + SECOND).await;
 
     let queued = publish(&client).await;
     assert_contended(deliver(&client, &other_work).await);

@@ -240,7 +240,10 @@ async fn relock_acquires_an_expired_ticket_and_its_release_spends_the_ticket() {
     let (publisher, worker) = (servers.healthy_client(), servers.healthy_client());
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
-    let ticket = guard.detach().await.expect("held");
+    let ticket = guard
+        .detach_for(Duration::from_millis(1_200))
+        .await
+        .expect("held");
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let error = worker.adopt(&ticket).await.expect_err("too late");
     assert!(error.message().contains("has expired"), "{error}");

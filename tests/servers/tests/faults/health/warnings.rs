@@ -2,10 +2,10 @@
 //!
 //! "Plain commands" are ordinary Redis commands, such as `SET NX`, that the client sends instead of a Lua script.
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
-use quorlock::{Error, Event, EventKind, NodeStatus, blocking};
+use quorlock::{Event, EventKind, NodeStatus, blocking};
 use quorlock_test_support::{
     Decision, Rule, Server, ServerKind, ServerOptions, Service, eventually,
 };
@@ -323,30 +323,5 @@ fn cluster_url_for_a_standalone_server_is_reported() {
             .acquire(within(300))
             .expect_err("no cluster");
         assert!(error.to_string().contains("not in cluster mode"), "{error}");
-    }
-}
-
-#[test]
-fn another_librarys_lock_is_not_a_key_collision_even_without_pttl() {
-    const UUID: &str = "3f2b8c1e-7a4d-4e9b-9c55-0d6f1a2b3c4d";
-    let smallest = "-@all +set +get +del +pexpire +eval +evalsha";
-    for (permissions, data) in [(smallest, "{}"), ("+@all", UUID)] {
-        let server = server(ServerKind::Valkey, permissions, &[]);
-        server.expect_ok(&["SET", "app:lock", UUID, "EX", "3600"]);
-        server.expect_ok(&["SET", "app:data", data]);
-        let (sender, collisions) = mpsc::channel();
-        let builder = patient().key_prefix("app:").on_event(move |event| {
-            if event.detail == "key_collision" {
-                let _ = sender.send(event.resource.clone());
-            }
-        });
-        let url = server.url_as("u", "hunter2");
-        let client = blocking::Client::from(builder.connect([url]).expect("valid"));
-        for name in ["lock", "data"] {
-            let published = client.mutex(name).publish((), |_| Ok::<_, Error>(()));
-            assert_eq!(published.expect("no faults"), None);
-        }
-        // A client reports only its first collision.
-        assert_eq!(collisions.recv_timeout(LONG).expect("a warning"), "data");
     }
 }
