@@ -65,9 +65,8 @@ pub unsafe extern "C" fn quorlock_guard_fence(
 /// `unless_done` is a job ID to test without recording it. It cannot be combined with `done`.
 ///
 /// `snapshot` applies if a MySQL transaction reads a snapshot from before the previous holder's commit.
-/// `off` does not check. `strict` returns `QUORLOCK_CONTENDED` so that you retry the transaction. The
-/// default checks only after a `strict` fence in the same transaction. `warn` also checks after another
-/// held guard's `warn` fence, and emits one `warned` event.
+/// `strict`, the default, returns `QUORLOCK_CONTENDED` so that you retry the transaction. `off` does not
+/// check: use it if you read with `FOR UPDATE`.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]

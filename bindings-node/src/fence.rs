@@ -37,6 +37,12 @@ impl NativeFence {
 
 #[napi]
 impl NativeFence {
+    /// Makes this fence also store the token of `other`, which must be another fence.
+    #[napi]
+    pub fn include(&self, other: &NativeFence) {
+        self.fence().include(&other.fence());
+    }
+
     /// Returns the next statement, or an empty string at the end. `failure` describes the previous statement's error.
     #[napi]
     pub fn next_statement(&self, failure: Option<String>) -> Either<String, Failure> {

@@ -1,6 +1,6 @@
 /** Runs the engine's fence statements with the application's SQL function. */
 
-import type { NativeGuard } from '../native/index.js'
+import type { NativeFence, NativeFenceOptions, NativeGuard } from '../native/index.js'
 import { SharedMap } from './copies.js'
 import { recordRepeat } from './done-ids.js'
 import { AlreadyDoneError, errorOf, invalid } from './errors.js'
@@ -21,12 +21,11 @@ export interface FenceOptions {
   /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
   readonly unlessDone?: string | undefined
   /**
-   * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'off'` does not check.
-   * `'strict'` throws `LockContendedError` so that you retry the transaction. The default checks only after a
-   * `'strict'` fence in the same transaction. `'warn'` also checks after another held guard's `'warn'` fence, and
-   * emits one warning.
+   * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'strict'`, the default,
+   * throws `LockContendedError` so that you retry the transaction. `'off'` does not check: use it if you read with
+   * `FOR UPDATE`.
    */
-  readonly snapshot?: 'warn' | 'strict' | 'off' | undefined
+  readonly snapshot?: 'strict' | 'off' | undefined
 }
 
 const FENCE_OPTIONS: ReadonlySet<string> = new Set(['dialect', 'done', 'unlessDone', 'snapshot'])
@@ -48,8 +47,8 @@ type Execute = (sql: string) => unknown
 type Outcome = { cause: unknown } | undefined
 type Statements = Generator<string, void, Outcome>
 
-/** The locks that one fence checks. `done` is recorded once, with the last. */
-type Locks = readonly NativeGuard[]
+/** The locks that one fence checks: the guard's lock, and the second lock of a job. */
+type Locks = readonly [own: NativeGuard, other: NativeGuard | undefined]
 
 /** The number of each guard's fences that nothing has awaited yet. */
 const unawaited = new SharedMap<object, number>('unawaitedFences')
@@ -151,7 +150,7 @@ export function rejectUnawaitedFence(guard: object | null): void {
 
 /** Yields the statements to run, and receives the failure of each. Throws the fence's error. */
 function* statementsOf(
-  locks: Locks,
+  [own, other]: Locks,
   execute: Execute,
   options: FenceOptions | undefined,
   defaultDialect: string,
@@ -167,26 +166,27 @@ function* statementsOf(
   const unlessDone = doneIdOf('fence.unless_done', given.unlessDone)
   if ('done' in given && done === undefined && unlessDone === undefined)
     warnOnce('QUORLOCK_FENCE', UNDEFINED_ID)
-  const last = { ...common, done, unlessDone }
-  const fences = locks.map((native, index) => {
-    const fence = native.startFence(index === locks.length - 1 ? last : common)
-    if ('code' in fence) throw errorOf(fence, { loss: native.loss() })
-    return fence
-  })
-  for (const fence of fences) {
-    let latest: Outcome
-    let next = fence.nextStatement()
-    while (typeof next === 'string' && next !== '') {
-      const outcome = yield next
-      latest = outcome ?? latest
-      next = fence.nextStatement(outcome === undefined ? undefined : describe(outcome.cause))
-    }
-    if (typeof next === 'string') continue
-    if (next.code === UNEXPLAINED) throw latest?.cause
-    const error = errorOf(next, latest)
-    if (error instanceof AlreadyDoneError) recordRepeat(error, done ?? unlessDone ?? '')
-    throw error
+  const included = other === undefined ? undefined : start(other, common)
+  const fence = start(own, { ...common, done, unlessDone })
+  if (included !== undefined) fence.include(included)
+  let latest: Outcome
+  let next = fence.nextStatement()
+  while (typeof next === 'string' && next !== '') {
+    const outcome = yield next
+    latest = outcome ?? latest
+    next = fence.nextStatement(outcome === undefined ? undefined : describe(outcome.cause))
   }
+  if (typeof next === 'string') return
+  if (next.code === UNEXPLAINED) throw latest?.cause
+  const error = errorOf(next, latest)
+  if (error instanceof AlreadyDoneError) recordRepeat(error, done ?? unlessDone ?? '')
+  throw error
+}
+
+function start(native: NativeGuard, options: NativeFenceOptions): NativeFence {
+  const fence = native.startFence(options)
+  if ('code' in fence) throw errorOf(fence, { loss: native.loss() })
+  return fence
 }
 
 function isPromise(value: unknown): boolean {

@@ -11,6 +11,11 @@ pub(crate) struct NativeFence(pub(crate) Fence);
 
 #[pymethods]
 impl NativeFence {
+    /// Makes this fence also store the token of `other`.
+    fn include(&mut self, other: &NativeFence) {
+        self.0.include(&other.0);
+    }
+
     /// Returns the next statement, or `None` at the end. `failure` describes the previous statement's error.
     fn next_statement(&mut self, failure: Option<&str>) -> Raising<Option<String>> {
         if let Some(message) = failure {

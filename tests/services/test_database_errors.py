@@ -112,18 +112,10 @@ def test_tables_need_no_constraint_except_the_primary_key(
     assert_rejects_stale_and_repeated(db, holders)
 
 
-def test_table_without_a_primary_key_is_an_error_only_on_postgresql(
-    db: Database, holders: tuple[Guard, Guard]
-) -> None:
+def test_table_without_a_primary_key_is_an_error(db: Database, holders: tuple[Guard, Guard]) -> None:
     recreate_tables(db, "name VARCHAR(32)")
-    if db.dialect == "postgresql":
-        with pytest.raises(DRIVER_ERRORS):
-            commit_fence(holders[0], db)
-        return
-    # fencing.md lists this mistake as undetected.
-    for holder in holders:
-        commit_fence(holder, db)
-    assert db.query(COUNT_ROWS) == [(2, 0)]
+    with pytest.raises(DRIVER_ERRORS):
+        commit_fence(holders[0], db)
 
 
 def test_rollback_does_not_record_the_job(db: Database, holders: tuple[Guard, Guard]) -> None:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import contextlib
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pymysql
 import pytest
 from celery import Celery
-from polling import wait_until
-from processes import TIMEOUT
 from quorlock import (
     AlreadyDoneError,
     Client,
@@ -25,7 +24,7 @@ from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from databases import Database
 
@@ -40,13 +39,8 @@ def bank(server: Database) -> Database:
 
 
 @pytest.fixture
-def events() -> list[Any]:
-    return []
-
-
-@pytest.fixture
-def client(events: list[Any]) -> Iterator[Client]:
-    with Client([f"memory://{uuid.uuid4().hex}"], on_event=events.append) as client:
+def client() -> Iterator[Client]:
+    with Client([f"memory://{uuid.uuid4().hex}"]) as client:
         yield client
 
 
@@ -103,9 +97,7 @@ def test_caught_repeat_still_stores_the_token(any_database: Database, client: Cl
         assert db.query("SELECT token FROM quorlock_fences") == [(guard.fencing_token,)]
 
 
-def test_retried_batch_that_stops_at_a_repeat_logs_an_error(
-    any_database: Database, client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_retried_batch_that_stops_at_a_repeat_fails(any_database: Database, client: Client) -> None:
     db, faults = bank(any_database), [3]
     app = Celery(broker="memory://", set_as_current=False)
 
@@ -117,8 +109,7 @@ def test_retried_batch_that_stops_at_a_repeat_logs_an_error(
 
     batch = app.task(payroll, base=locked_task(client, key="job"), shared=False)
     assert isinstance(batch.apply().result, ConnectionError)
-    assert (batch.apply().state, paid(db)) == ("SUCCESS", [0, 1, 2])
-    assert [each.levelname for each in caplog.records if "already done" in each.message] == ["ERROR"]
+    assert (type(batch.apply().result), paid(db)) == (AlreadyDoneError, [0, 1, 2])
 
 
 def test_id_can_be_tested_without_recording_it(any_database: Database, client: Client) -> None:
@@ -155,13 +146,11 @@ def test_number_of_statements(any_database: Database, client: Client) -> None:
             guard.fence(execute, dialect=db.dialect, **options)
             connection.commit()
         counts.append(len(statements))
-    assert counts == ([2, 2, 4, 4] if db.dialect == "postgresql" else [3, 3, 4, 4])
+    assert counts == ([2, 2, 4, 4] if db.dialect == "postgresql" else [7, 7, 8, 8])
 
 
 @pytest.mark.parametrize("history", ["first use", "earlier holder", "same holder"])
-def test_strict_fence_rejects_an_outdated_snapshot(
-    history: str, innodb: Database, client: Client
-) -> None:
+def test_fence_rejects_an_outdated_snapshot(history: str, innodb: Database, client: Client) -> None:
     db = bank(innodb)
     if history == "earlier holder":
         debit(client, db, 1)
@@ -174,14 +163,16 @@ def test_strict_fence_rejects_an_outdated_snapshot(
             previous.fence(connection.cursor().execute, dialect="mysql")
             connection.commit()
         with client.mutex("account:1") as guard:
-            with pytest.raises(LockContendedError, match="retry") as error:
-                guard.fence(late.cursor().execute, dialect="mysql", snapshot="strict")
-            assert error.value.code == "QUORLOCK_CONTENDED"
+            # Only a new transaction has a new snapshot.
+            for _ in range(2):
+                with pytest.raises(LockContendedError, match="retry") as error:
+                    guard.fence(late.cursor().execute, dialect="mysql")
+                assert error.value.code == "QUORLOCK_CONTENDED"
             late.rollback()
-            guard.fence(late.cursor().execute, dialect="mysql", snapshot="strict")
+            guard.fence(late.cursor().execute, dialect="mysql")
 
 
-def test_strict_fence_does_not_continue_after_its_function_has_rolled_back(
+def test_fence_does_not_continue_after_its_function_has_rolled_back(
     innodb: Database, client: Client
 ) -> None:
     def execute(sql: str) -> None:
@@ -197,39 +188,69 @@ def test_strict_fence_does_not_continue_after_its_function_has_rolled_back(
         execute("INSERT INTO payments VALUES (1)")
         debit(client, db, 1)
         with client.mutex("account:1") as guard, pytest.raises(LockContendedError):
-            guard.fence(execute, dialect="mysql", snapshot="strict")
+            guard.fence(execute, dialect="mysql")
 
 
-@pytest.mark.parametrize(("snapshot", "warnings"), [("warn", 1), ("off", 0)])
-def test_locking_read_works_after_an_earlier_query(
-    snapshot: str, warnings: int, innodb: Database, client: Client, events: list[Any]
+@pytest.mark.parametrize(
+    "start", ["SELECT * FROM payments", "START TRANSACTION WITH CONSISTENT SNAPSHOT"]
+)
+@pytest.mark.parametrize("account", [1, 2])
+def test_multi_resource_fence_checks_each_resource(
+    account: int, start: str, innodb: Database, client: Client
+) -> None:
+    db = bank(innodb)
+    with db.connect() as late:
+        late.cursor().execute(start)
+        debit(client, db, account)
+        with client.multi(["account:1", "account:2"]) as guard, pytest.raises(LockContendedError):
+            guard.fence(late.cursor().execute, dialect="mysql")
+
+
+def test_stale_holder_with_an_outdated_snapshot_is_not_asked_to_retry(
+    innodb: Database, client: Client
+) -> None:
+    db = bank(innodb)
+    with client.mutex("account:1") as stale, db.connect() as late:
+        late.cursor().execute("SELECT * FROM payments")
+        with db.connect() as connection:
+            stale.fence(connection.cursor().execute, dialect="mysql")
+            connection.cursor().execute("UPDATE quorlock_fences SET token = token + 1")
+            connection.commit()
+        with pytest.raises(LeaseLostError):
+            stale.fence(late.cursor().execute, dialect="mysql")
+
+
+@pytest.mark.parametrize(
+    ("isolation", "options", "suffix"),
+    [("REPEATABLE READ", {"snapshot": "off"}, "FOR UPDATE"), ("READ COMMITTED", {}, "")],
+)
+def test_current_read_works_after_an_earlier_query(
+    isolation: str, options: dict[str, str], suffix: str, innodb: Database, client: Client
 ) -> None:
     db = bank(innodb)
     for _ in range(2):
         with db.connect() as late:
+            late.cursor().execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")
             late.cursor().execute("SELECT * FROM payments")
             debit(client, db, 1)
             with client.mutex("account:1") as guard:
-                guard.fence(late.cursor().execute, dialect="mysql", snapshot=snapshot)
-                withdraw(late, 1, "FOR UPDATE")
+                guard.fence(late.cursor().execute, dialect="mysql", **options)
+                withdraw(late, 1, suffix)
                 late.commit()
-    # Events arrive in order, so no warning can follow this one.
-    client.mutex("last").acquire().release()
-    wait_until("the last event arrives", lambda: any(e.resource == "last" for e in events), TIMEOUT)
-    assert [each.detail for each in events].count("fence_old_snapshot") == warnings
     assert balances(db) == [96, 100]
 
 
 @pytest.mark.parametrize("reads_first", [True, False])
-def test_transfer_with_warn_retries_only_if_its_snapshot_is_outdated(
+def test_transfer_retries_only_if_its_snapshot_is_outdated(
     reads_first: bool, innodb: Database, client: Client
 ) -> None:
     def begin() -> None:
+        first.fence(execute, dialect="mysql")
         execute("INSERT INTO payments VALUES (1)")
-        first.fence(execute, dialect="mysql", snapshot="warn")
         withdraw(connection, 1, "" if reads_first else "FOR UPDATE")
 
     db = bank(innodb)
+    debit(client, db, 1)
     with client.mutex("account:1") as first, db.connect() as connection:
         execute = connection.cursor().execute
         begin()
@@ -237,114 +258,137 @@ def test_transfer_with_warn_retries_only_if_its_snapshot_is_outdated(
         with client.mutex("account:2") as second:
             if reads_first:
                 with pytest.raises(LockContendedError, match="retry"):
-                    second.fence(execute, dialect="mysql", snapshot="warn")
+                    second.fence(execute, dialect="mysql")
                 connection.rollback()
                 begin()
-            second.fence(execute, dialect="mysql", snapshot="warn")
+            second.fence(execute, dialect="mysql")
             withdraw(connection, 2)
             connection.commit()
-    assert (balances(db), paid(db)) == ([99, 98], [1])
+    assert (balances(db), paid(db)) == ([98, 98], [1])
 
 
-def test_warn_starts_no_snapshot_after_a_fence_on_another_connection(
-    innodb: Database, client: Client
+def run_with_ticket_and_key(client: Client, job: Callable[[], None]) -> None:
+    """Runs `job` with a ticket for account 1, and with account 2 as its key."""
+    app = Celery(broker="memory://", set_as_current=False)
+    task = app.task(job, base=locked_task(client, key="account:2"), shared=False)
+    ticket = client.mutex("account:1").acquire().detach()
+    task.apply(headers={FIELD: ticket.encode()}).get()
+
+
+@pytest.mark.parametrize("account", [1, 2], ids=["ticket", "key"])
+def test_job_with_a_ticket_and_a_key_checks_both_locks(
+    account: int, innodb: Database, client: Client
 ) -> None:
-    db = bank(innodb)
-    with client.mutex("x") as first, db.connect() as other, db.connect() as connection:
-        first.fence(other.cursor().execute, dialect="mysql", snapshot="warn")
-        for _ in range(2):
-            with client.mutex("y") as second:
-                second.fence(connection.cursor().execute, dialect="mysql", snapshot="warn")
-                debit(client, db, 2)
-                withdraw(connection, 2)
-                connection.commit()
-    assert balances(db) == [100, 96]
-
-
-@pytest.mark.parametrize("snapshot", ["warn", "off", None])
-def test_snapshot_that_a_second_warn_fence_started_is_an_error(
-    snapshot: str | None, innodb: Database, client: Client
-) -> None:
-    db = bank(innodb)
-    with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:
-        for guard in (first, second):
-            guard.fence(connection.cursor().execute, dialect="mysql", snapshot="warn")
-        debit(client, db, 2)
-        with client.mutex("account:2") as third, pytest.raises(LockContendedError):
-            third.fence(connection.cursor().execute, dialect="mysql", snapshot=snapshot)
-
-
-def test_job_with_a_ticket_and_a_key_can_use_a_locking_read(innodb: Database, client: Client) -> None:
-    db = bank(innodb)
-
     def job() -> None:
-        Guard.current().fence(late.cursor().execute, dialect="mysql")
-        withdraw(late, 1, "FOR UPDATE")
+        with pytest.raises(LockContendedError):
+            Guard.current().fence(late.cursor().execute, dialect="mysql")
+        Guard.current().fence(late.cursor().execute, dialect="mysql", snapshot="off")
+        withdraw(late, account, "FOR UPDATE")
         late.commit()
 
-    app = Celery(broker="memory://", set_as_current=False)
-    task = app.task(job, base=locked_task(client, key="customer"), shared=False)
+    db = bank(innodb)
     with db.connect() as late:
         late.cursor().execute("SELECT * FROM payments")
-        debit(client, db, 1)
-        ticket = client.mutex("account:1").acquire().detach()
-        task.apply(headers={FIELD: ticket.encode()}).get()
-    assert balances(db) == [98, 100]
+        debit(client, db, account)
+        run_with_ticket_and_key(client, job)
+    assert balances(db)[account - 1] == 98
 
 
-def test_first_strict_fence_does_not_start_the_snapshot(innodb: Database, client: Client) -> None:
+def test_job_with_a_ticket_and_a_key_starts_no_snapshot(innodb: Database, client: Client) -> None:
+    def job() -> None:
+        with db.connect() as connection:
+            Guard.current().fence(connection.cursor().execute, dialect="mysql")
+            db.query("UPDATE accounts SET balance = 50")
+            withdraw(connection, 1)
+            connection.commit()
+
     db = bank(innodb)
-    with client.mutex("account:1") as first, db.connect() as connection:
-        first.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
-        debit(client, db, 2)
-        with client.mutex("account:2") as second:
-            second.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
+    for account in (1, 2):
+        debit(client, db, account)
+    run_with_ticket_and_key(client, job)
+    assert balances(db) == [49, 50]
+
+
+def test_repeat_in_a_job_with_a_ticket_and_a_key_stores_both_tokens(
+    any_database: Database, client: Client
+) -> None:
+    def job() -> None:
+        with db.connect() as connection:
+            with pytest.raises(AlreadyDoneError):
+                Guard.current().fence(connection.cursor().execute, dialect=db.dialect, done="pay:1")
+            connection.commit()
+
+    db = bank(any_database)
+    pay(client, db, 1)
+    run_with_ticket_and_key(client, job)
+    assert db.query("SELECT count(*) FROM quorlock_fences WHERE token > 0") == [(3,)]
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["first statement", "first use of the name"])
+def test_fence_starts_no_snapshot(is_first: bool, innodb: Database, client: Client) -> None:
+    db = bank(innodb)
+    with db.connect() as connection:
+        if is_first:
+            debit(client, db, 1)
+        else:
+            connection.cursor().execute("INSERT INTO payments VALUES (1)")
+        with client.mutex("account:1") as guard:
+            guard.fence(connection.cursor().execute, dialect="mysql")
+            debit(client, db, 2)
             withdraw(connection, 2)
             connection.commit()
-    assert balances(db) == [100, 98]
+    assert balances(db)[1] == 98
 
 
-def test_default_fence_checks_only_on_the_connection_of_a_strict_fence(
+def test_snapshot_that_a_fence_started_is_an_error_in_a_later_fence(
     innodb: Database, client: Client
 ) -> None:
     db = bank(innodb)
-    with client.mutex("x") as first, db.connect() as connection, db.connect() as other:
-        connection.cursor().execute("UPDATE accounts SET balance = balance - 1 WHERE id = 1")
-        first.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
-        other.cursor().execute("SELECT * FROM accounts")
+    debit(client, db, 1)
+    with client.mutex("account:1") as first, db.connect() as connection:
+        connection.cursor().execute("INSERT INTO payments VALUES (1)")
+        first.fence(connection.cursor().execute, dialect="mysql")
         debit(client, db, 2)
-        with client.mutex("account:2") as second:
-            with pytest.raises(LockContendedError):
-                second.fence(connection.cursor().execute, dialect="mysql")
-            second.fence(connection.cursor().execute, dialect="mysql", snapshot="off")
-            connection.rollback()
-            second.fence(other.cursor().execute, dialect="mysql")
+        with client.mutex("account:2") as second, pytest.raises(LockContendedError):
+            second.fence(connection.cursor().execute, dialect="mysql")
 
 
-def test_snapshot_that_a_strict_fence_started_is_an_error(innodb: Database, client: Client) -> None:
-    db = bank(innodb)
-    with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:
-        for guard in (first, second):
-            guard.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
-        debit(client, db, 2)
-        with client.mutex("account:2") as third, pytest.raises(LockContendedError):
-            third.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
+def test_check_locks_no_rows_of_other_locks(innodb: Database, client: Client) -> None:
+    db, names = bank(innodb), [f"row:{number}" for number in range(64)]
+    debit(client, db, 1)
+    for _ in range(2):
+        with client.multi(names) as guard, db.connect() as connection, db.connect() as other:
+            connection.cursor().execute("SELECT * FROM payments")
+            guard.fence(connection.cursor().execute, dialect="mysql")
+            other.cursor().execute("SET innodb_lock_wait_timeout = 1")
+            with client.multi(["account:1", uuid.uuid4().hex]) as unrelated:
+                unrelated.fence(other.cursor().execute, dialect="mysql")
+                other.commit()
+            connection.commit()
 
 
+def test_check_needs_no_other_privileges(mysql: Database, client: Client) -> None:
+    db, user = bank(mysql), uuid.uuid4().hex
+    db.query(f"CREATE USER '{user}'")
+    db.query(f"GRANT SELECT, INSERT, UPDATE ON {db.name}.* TO '{user}'")
+    debit(client, replace(db, user=user), 1)
+    assert balances(db) == [99, 100]
+
+
+@pytest.mark.parametrize("scope", ["SESSION", ""], ids=["session", "transaction"])
 @pytest.mark.parametrize("isolation", ["REPEATABLE READ", "SERIALIZABLE"])
 def test_new_lock_names_do_not_deadlock_after_an_earlier_query(
-    isolation: str, innodb: Database, client: Client
+    isolation: str, scope: str, innodb: Database, client: Client
 ) -> None:
     db = bank(innodb)
 
     def work(thread: int) -> None:
         with db.connect() as connection:
-            connection.cursor().execute(f"SET SESSION TRANSACTION ISOLATION LEVEL {isolation}")
             for number in range(thread * 25, thread * 25 + 25):
+                connection.cursor().execute(f"SET {scope} TRANSACTION ISOLATION LEVEL {isolation}")
                 connection.cursor().execute("SELECT * FROM accounts")
                 with client.mutex(f"order:{number}") as guard:
-                    options = {"done": f"pay:{number}", "snapshot": "strict"}
-                    guard.fence(connection.cursor().execute, dialect="mysql", **options)
+                    guard.fence(connection.cursor().execute, dialect="mysql", done=f"pay:{number}")
                     connection.cursor().execute(f"INSERT INTO payments VALUES ({number})")
                     connection.commit()
 

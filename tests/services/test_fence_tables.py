@@ -48,7 +48,7 @@ client = Client(["memory://django"])
 class Payments(TransactionTestCase):
     def test_first(self):
         with client.mutex("a") as guard, transaction.atomic():
-            guard.fence(connection.cursor().execute, dialect=dialect, done="pay:1", snapshot="strict")
+            guard.fence(connection.cursor().execute, dialect=dialect, done="pay:1")
 
     test_second = test_first
 
@@ -181,14 +181,14 @@ def test_repair_deletes_only_the_future_token(any_database: Database, client: Cl
     commit_fence(client, db, "future")
 
 
-@pytest.mark.parametrize(("snapshot", "balance"), [("strict", 89), ("off", 90)])
-def test_strict_example_retries_an_outdated_snapshot(
-    innodb: Database, client: Client, snapshot: str, balance: int
+@pytest.mark.parametrize(("snapshot", "balance"), [(None, 89), ("off", 90)])
+def test_mysql_example_retries_an_outdated_snapshot(
+    innodb: Database, client: Client, snapshot: str | None, balance: int
 ) -> None:
     db = innodb.create(f"example_{snapshot}")
     db.query("CREATE TABLE accounts AS SELECT 7 AS id, 100 AS balance")
     names: dict[str, Any] = {}
-    exec(block(PAGE, "python", '"strict"').replace("strict", snapshot), names)
+    exec(block(PAGE, "python", "is_retry").replace('"mysql"', f'"mysql", snapshot={snapshot!r}'), names)
     with db.connect() as early, db.connect() as other:
         early.cursor().execute("SELECT * FROM accounts")
         for connection, amount in ((other, 1), (early, 10)):

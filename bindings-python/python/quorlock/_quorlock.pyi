@@ -219,6 +219,7 @@ class NativeFiring:
 
 @final
 class NativeFence:
+    def include(self, other: NativeFence) -> None: ...
     def next_statement(self, failure: str | None) -> str | None: ...
 
 @final

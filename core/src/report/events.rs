@@ -223,7 +223,6 @@ impl Event {
     #[doc(hidden)]
     pub fn alert(&self) -> Option<Alert<'_>> {
         let (code, once_key) = match self.kind {
-            EventKind::Warned if self.detail.starts_with("fence_") => ("QUORLOCK_FENCE", None),
             EventKind::Warned if self.detail == TICKET_EXPIRED => ("QUORLOCK_WORKERS_BEHIND", None),
             EventKind::Warned if self.detail == UNCONFIRMED => {
                 ("QUORLOCK_TICKET_NOT_CONFIRMED", None)
@@ -352,8 +351,6 @@ pub(crate) type Observer = Arc<dyn Fn(&Event) + Send + Sync>;
 pub(crate) struct EventEmitter {
     observer: Option<Observer>,
     counters: Counters,
-    /// True once the `fence_old_snapshot` warning was emitted.
-    has_snapshot_warning: AtomicBool,
     /// True once the `long_ttl` warning was emitted.
     has_long_ttl_warning: AtomicBool,
     /// True once the `ticket_expired` warning was emitted.
@@ -373,7 +370,6 @@ impl EventEmitter {
         EventEmitter {
             observer,
             counters: Counters::default(),
-            has_snapshot_warning: AtomicBool::new(false),
             has_long_ttl_warning: AtomicBool::new(false),
             has_ticket_warning: AtomicBool::new(false),
             has_overtaken_warning: AtomicBool::new(false),
@@ -431,20 +427,6 @@ impl EventEmitter {
             ScheduleWarning::OtherCommand => "schedule_shared",
         };
         self.lock_warned(keys, name, cause);
-    }
-
-    /// Reports the first MySQL fence of this client that uses `SnapshotCheck::Warn`.
-    pub(crate) fn snapshot_warned(&self, keys: &Keys) {
-        if self.has_snapshot_warning.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let cause = format!(
-            "lock {:?}: the fence's option snapshot is \"warn\", which does not detect an outdated snapshot in a \
-             transaction's first fence. Set it to \"strict\" and retry rejected transactions. If you read \
-             nothing before the fence, or read with FOR UPDATE, set it to \"off\"",
-            keys.name()
-        );
-        self.lock_warned(keys, "fence_old_snapshot", cause);
     }
 
     /// Reports the first lock of this client whose TTL makes the restart guard wait for a long time.

@@ -1,9 +1,9 @@
 //! Decides which statement a fence runs next, from the failures of the earlier statements.
 //!
-//! With default options, a fence must not change what a correct transaction does. It therefore runs no plain read, which
-//! would start a MySQL snapshot, and a statement fails only if the fence fails too. `SnapshotCheck::Strict` does both.
-//! Its read can start the snapshot, so the later fences of that transaction must check too. `SnapshotCheck::Warn` reads
-//! only after another held guard has fenced on the same connection.
+//! A statement fails only if the fence fails too, because some applications roll back after every error.
+//!
+//! MySQL reveals an outdated snapshot only through a plain read, which starts the snapshot if there is none. The fence
+//! therefore reads only if the transaction has already used a table, and only after it has locked all of its rows.
 //! See "SQL tables" in `docs/internals/wire-format.md` for the sequences.
 
 use std::collections::VecDeque;
@@ -11,17 +11,18 @@ use std::fmt;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::sql::dialect::Dialect;
-use crate::sql::failure::{explain_failure, future_token, is_overflow, rejecting_token};
+use crate::sql::failure::{
+    explain_failure, future_token, is_overflow, outdated_snapshot, rejecting_token,
+};
 use crate::sql::options::{FenceOptions, SnapshotCheck};
 use crate::sql::statements::{LOCK_TABLE, RELEASE, ROLLBACK_TO, SAVEPOINT, Statements};
-use crate::types::FencingToken;
 
 /// A fence in progress. See [`Guard::start_fence`](crate::Guard::start_fence).
 #[must_use = "a fence checks nothing until you run its statements"]
 pub struct Fence {
-    sql: Statements,
+    /// The locks whose tokens the fence stores, in order. The job ID belongs to the last one. Never empty.
+    locks: Vec<Statements>,
     options: FenceOptions,
-    resource: String,
     steps: VecDeque<Step>,
     /// The step that the caller is running, and the database's message if it has failed.
     running: Option<(Step, Option<String>)>,
@@ -32,6 +33,8 @@ pub struct Fence {
 struct Step {
     purpose: Purpose,
     statement: String,
+    /// The index of the lock that the statement checks, if it checks only one.
+    lock: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -40,39 +43,32 @@ enum Purpose {
     Run,
     /// Restores the transaction after a failure that the fence has already explained.
     Recover,
-    /// MySQL: fails if a strict fence precedes this fence.
-    TestAfterStrict,
-    /// MySQL: fails if the token is stale, or if a row has changed since the snapshot was read.
-    StoreIfUnchanged,
     /// MySQL: fails if the snapshot is outdated.
     CompareSnapshot,
-    /// MySQL: fails if the caller has rolled back after the previous failure.
-    TestTransaction,
     /// Fails if the job ID is recorded.
     TestJob,
 }
 
 impl Fence {
-    /// `strict_holders` has the tokens of the held guards whose strict fence may precede this fence. `warn_holders` has
-    /// the tokens of the other held guards whose `Warn` fence may precede this fence.
-    pub(crate) fn new(
-        sql: Statements,
-        resource: &str,
-        options: FenceOptions,
-        strict_holders: &[FencingToken],
-        warn_holders: &[FencingToken],
-    ) -> Self {
+    pub(crate) fn new(sql: Statements, options: FenceOptions) -> Self {
         let mut fence = Fence {
-            sql,
+            locks: vec![sql],
             options,
-            resource: resource.to_owned(),
             steps: VecDeque::new(),
             running: None,
             error: None,
         };
-        fence.steps = fence.token_steps(strict_holders, warn_holders).into();
-        fence.steps.extend(fence.job_steps());
+        fence.plan();
         fence
+    }
+
+    /// Makes this fence also store the token of `other`, before its own token. Call it before the first statement.
+    ///
+    /// For a job that holds two locks. In MySQL, a separate second fence would start the transaction's snapshot.
+    #[doc(hidden)]
+    pub fn include(&mut self, other: &Fence) {
+        self.locks.splice(..0, other.locks.iter().cloned());
+        self.plan();
     }
 
     /// Returns the next statement to run, or `None` if the fence has succeeded. The previous statement counts as
@@ -94,7 +90,7 @@ impl Fence {
             return Ok(Some(statement));
         }
         match self.error.clone() {
-            Some(error) => Err(error.with_operation("fence").with_resource(&self.resource)),
+            Some(error) => Err(error.with_operation("fence")),
             None => Ok(None),
         }
     }
@@ -109,139 +105,91 @@ impl Fence {
         }
     }
 
-    /// Returns the steps that check for a transaction and store the token.
-    fn token_steps(
-        &self,
-        strict_holders: &[FencingToken],
-        warn_holders: &[FencingToken],
-    ) -> Vec<Step> {
-        let store = Purpose::Run.of(self.sql.store_token());
-        match self.sql.dialect {
+    fn plan(&mut self) {
+        self.steps = self.first_steps().into();
+        self.steps
+            .extend(self.for_each_lock(Statements::store_token));
+        self.steps.extend(self.job_steps());
+    }
+
+    /// Returns the steps that check for a transaction, and for an outdated snapshot.
+    fn first_steps(&self) -> Vec<Step> {
+        let savepoint = Purpose::Run.of(SAVEPOINT);
+        match self.options.dialect {
             // One savepoint checks for a transaction, and keeps it usable after a repeated job.
-            Dialect::Postgresql if self.options.job_id().is_some() => {
-                vec![Purpose::Run.of(SAVEPOINT), store]
-            }
-            Dialect::Postgresql => vec![Purpose::Run.of(LOCK_TABLE), store],
+            Dialect::Postgresql if self.options.job_id().is_some() => vec![savepoint],
+            Dialect::Postgresql => vec![Purpose::Run.of(LOCK_TABLE)],
             // SQLite reveals an open transaction only through a statement that fails in it.
-            Dialect::Sqlite => vec![store],
-            Dialect::Mysql if self.options.snapshot == Some(SnapshotCheck::Strict) => {
-                self.strict_steps()
+            Dialect::Sqlite => Vec::new(),
+            Dialect::Mysql if self.options.snapshot == SnapshotCheck::Off => {
+                vec![savepoint, Purpose::Run.of(RELEASE)]
             }
             Dialect::Mysql => {
-                let mut steps = vec![Purpose::Run.of(SAVEPOINT), Purpose::Run.of(RELEASE)];
-                if !strict_holders.is_empty() {
-                    let test = Statements::test_after_strict(strict_holders);
-                    steps.insert(1, Purpose::TestAfterStrict.of(test));
-                }
-                if self.options.snapshot == Some(SnapshotCheck::Warn) {
-                    steps.push(Purpose::Run.of(self.sql.list_holders(warn_holders)));
-                    if !warn_holders.is_empty() {
-                        // The read comes after the wait for the rows, so a snapshot that it starts is current.
-                        steps.push(Purpose::Run.of(self.sql.lock_rows()));
-                        steps.push(
-                            Purpose::CompareSnapshot.of(self.sql.compare_snapshot_if_second()),
-                        );
-                    }
-                }
-                steps.push(store);
+                let count = Purpose::Run.of(Statements::count_savepoints());
+                let mut steps = vec![count, savepoint, Purpose::Run.of(RELEASE)];
+                // This waits for the previous holder's commit, so a snapshot that the comparison starts is current.
+                steps.extend(self.for_each_lock(Statements::lock_rows));
+                steps.push(Purpose::Run.of(Statements::save_version(&self.locks)));
+                steps.push(Purpose::CompareSnapshot.of(Statements::compare_snapshot(&self.locks)));
                 steps
             }
         }
     }
 
-    /// Returns the steps that store the token in MySQL unless the snapshot is outdated.
-    fn strict_steps(&self) -> Vec<Step> {
-        // If the read is the transaction's first query, the rollback discards the snapshot that it has started.
-        vec![
-            Purpose::Run.of(SAVEPOINT),
-            Purpose::Run.of(self.sql.read_snapshot()),
-            Purpose::Run.of(ROLLBACK_TO),
-            Purpose::StoreIfUnchanged.of(self.sql.store_token_if_unchanged()),
-        ]
-    }
-
     /// Returns the steps that test or record the job ID.
     fn job_steps(&self) -> Vec<Step> {
         let statement = match (&self.options.done, &self.options.unless_done) {
-            (Some(id), _) => self.sql.record(id),
-            (None, Some(id)) => self.sql.test_recorded(id),
+            (Some(id), _) => self.lock(None).record(id),
+            (None, Some(id)) => self.lock(None).test_recorded(id),
             (None, None) => return Vec::new(),
         };
         let test = Purpose::TestJob.of(statement);
-        match self.sql.dialect {
+        match self.options.dialect {
             Dialect::Postgresql => vec![test, Purpose::Run.of(RELEASE)],
             _ => vec![test],
         }
     }
 
+    fn for_each_lock(&self, statement: fn(&Statements) -> String) -> Vec<Step> {
+        let step = |(index, lock)| Step {
+            lock: Some(index),
+            ..Purpose::Run.of(statement(lock))
+        };
+        self.locks.iter().enumerate().map(step).collect()
+    }
+
+    /// Returns the lock at `index`, or the lock of the guard that has started the fence.
+    fn lock(&self, index: Option<usize>) -> &Statements {
+        &self.locks[index.unwrap_or(self.locks.len() - 1)]
+    }
+
     fn on_failure(&mut self, step: &Step, message: &str) {
-        let explained = explain_failure(&step.statement, message);
-        let kind = explained.as_ref().map(Error::kind);
-        match step.purpose {
-            Purpose::Recover => self.steps.clear(),
-            Purpose::TestAfterStrict if is_overflow(message) => {
-                self.steps = VecDeque::from([Purpose::TestTransaction.of(RELEASE)]);
-                self.steps.extend(self.strict_steps());
-                self.steps.extend(self.job_steps());
-            }
-            // The previous holder may also have committed while the upsert waited, which is harmless without a snapshot.
-            Purpose::StoreIfUnchanged if is_overflow(message) => self.run_next(vec![
-                Purpose::TestTransaction.of(RELEASE),
-                Purpose::Run.of(self.sql.lock_rows()),
-                Purpose::CompareSnapshot.of(self.sql.compare_snapshot()),
-                Purpose::Run.of(self.sql.store_token()),
-            ]),
-            Purpose::CompareSnapshot if is_overflow(message) => self.reject_snapshot(),
-            // The transaction's earlier writes are gone, so the caller must repeat them.
-            Purpose::TestTransaction if kind == Some(ErrorKind::InvalidArgument) => {
-                self.reject_snapshot();
-            }
-            Purpose::TestJob if kind == Some(ErrorKind::AlreadyDone) => {
+        self.steps.clear();
+        let token_max = self.lock(step.lock).token_max;
+        let error = match (step.purpose, explain_failure(&step.statement, message)) {
+            (Purpose::Recover, _) => return,
+            (Purpose::CompareSnapshot, _) if is_overflow(message) => outdated_snapshot(),
+            (Purpose::TestJob, Some(error)) if error.kind() == ErrorKind::AlreadyDone => {
                 self.steps = self.steps_after_repeat().into();
-                self.error = explained;
+                error
             }
-            _ if rejecting_token(message).is_some_and(|token| token > self.sql.token_max) => {
-                self.fail(future_token(), Vec::new());
-            }
-            _ => {
-                let other = || Error::new(ErrorKind::Cancelled, "the database reported an error");
-                self.fail(explained.unwrap_or_else(other), Vec::new());
-            }
-        }
+            _ if rejecting_token(message).is_some_and(|token| token > token_max) => future_token(),
+            (_, Some(error)) => error,
+            (_, None) => Error::new(ErrorKind::Cancelled, "the database reported an error"),
+        };
+        self.error = Some(error.with_resource(&self.lock(step.lock).resource));
     }
 
     /// Returns the steps that make the transaction usable again.
     fn steps_after_repeat(&self) -> Vec<Step> {
-        match self.sql.dialect {
-            // The rollback also removes the token, and the caller may continue to write.
-            Dialect::Postgresql => vec![
-                Purpose::Recover.of(ROLLBACK_TO),
-                Purpose::Run.of(self.sql.store_token()),
-                Purpose::Recover.of(RELEASE),
-            ],
-            _ => Vec::new(),
+        if self.options.dialect != Dialect::Postgresql {
+            return Vec::new();
         }
-    }
-
-    /// Fails the fence, but first checks the token, because a stale holder must not be invited to retry.
-    fn reject_snapshot(&mut self) {
-        let message = "this transaction reads a snapshot from before the previous holder's commit, so its reads are \
-                       outdated. Roll back and retry it. To prevent this, begin the transaction after acquiring the lock. \
-                       If you read with FOR UPDATE, set the option snapshot to \"off\"";
-        let store = Purpose::Run.of(self.sql.store_token());
-        self.fail(Error::new(ErrorKind::Contended, message), vec![store]);
-    }
-
-    /// Replaces the remaining steps with `steps`, after which the fence returns `error`.
-    fn fail(&mut self, error: Error, steps: Vec<Step>) {
-        self.steps = steps.into();
-        self.error = Some(error);
-    }
-
-    fn run_next(&mut self, steps: Vec<Step>) {
-        for step in steps.into_iter().rev() {
-            self.steps.push_front(step);
-        }
+        // The rollback also removes the token, and the caller may continue to write.
+        let mut steps = vec![Purpose::Recover.of(ROLLBACK_TO)];
+        steps.extend(self.for_each_lock(Statements::store_token));
+        steps.push(Purpose::Recover.of(RELEASE));
+        steps
     }
 }
 
@@ -249,7 +197,7 @@ impl fmt::Debug for Fence {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = formatter.debug_struct("Fence");
         fields
-            .field("resource", &self.resource)
+            .field("resource", &self.lock(None).resource)
             .finish_non_exhaustive()
     }
 }
@@ -259,6 +207,7 @@ impl Purpose {
         Step {
             purpose: self,
             statement: statement.into(),
+            lock: None,
         }
     }
 }

@@ -13,7 +13,7 @@ pub struct FenceOptions {
     pub(crate) dialect: Dialect,
     pub(crate) done: Option<String>,
     pub(super) unless_done: Option<String>,
-    pub(crate) snapshot: Option<SnapshotCheck>,
+    pub(super) snapshot: SnapshotCheck,
 }
 
 /// What a fence does if a MySQL or MariaDB transaction reads a snapshot from before the previous holder's commit.
@@ -23,15 +23,11 @@ pub struct FenceOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SnapshotCheck {
-    /// Fail like `Strict` if another guard that the client still holds has run a `Warn` fence on the same connection.
-    /// Otherwise, work like a fence without this option. Emits one warning for each client. Prefer `Strict` or `Off`.
-    Warn,
     /// Fail with `Contended`, so that the caller retries the transaction. If the transaction has already written or
-    /// fenced, the check starts its snapshot.
-    Strict,
-    /// Do not check. Use it if the transaction reads nothing before the fence, or reads with `FOR UPDATE`. If the check of
-    /// a `Warn` fence may have started the snapshot, this fence still checks.
+    /// fenced, the check can start its snapshot.
     #[default]
+    Strict,
+    /// Do not check. Use it if the transaction reads the protected rows with `FOR UPDATE`.
     Off,
 }
 
@@ -56,10 +52,9 @@ impl FenceOptions {
         self
     }
 
-    /// Sets how the fence handles an outdated snapshot in MySQL and MariaDB. By default, the fence checks only if a
-    /// guard that is still held has run a `Strict` fence on the same connection.
+    /// Sets how the fence handles an outdated snapshot in MySQL and MariaDB. Default: `Strict`.
     pub fn snapshot(mut self, check: SnapshotCheck) -> Self {
-        self.snapshot = Some(check);
+        self.snapshot = check;
         self
     }
 
@@ -94,11 +89,10 @@ impl FromStr for SnapshotCheck {
 
     fn from_str(text: &str) -> Result<Self> {
         match text {
-            "warn" => Ok(SnapshotCheck::Warn),
             "strict" => Ok(SnapshotCheck::Strict),
             "off" => Ok(SnapshotCheck::Off),
             _ => {
-                let message = r#"must be "warn", "strict" or "off""#;
+                let message = r#"must be "strict" (the default) or "off""#;
                 Err(Error::invalid("fence.snapshot", message))
             }
         }

@@ -2,7 +2,7 @@
 //! run these statements on real databases.
 
 use quorlock::blocking::{Client, Guard};
-use quorlock::{AcquireOptions, Dialect, ErrorKind, FenceOptions};
+use quorlock::{AcquireOptions, Dialect, ErrorKind, FenceOptions, SnapshotCheck};
 use serde_json::json;
 
 use crate::vectors::{rows, text};
@@ -111,6 +111,33 @@ fn stale_token_is_not_reported_as_done_if_its_error_arrives_late() {
         error_after(&guard, Dialect::Postgresql, "quorlock_done", &message)
     });
     assert_eq!(kinds, [ErrorKind::LeaseLost, ErrorKind::AlreadyDone]);
+}
+
+#[test]
+fn mysql_fence_rejects_an_outdated_snapshot_by_default() {
+    let kind = error_after(&guard("snapshot"), Dialect::Mysql, "<=>", "ERROR 1690");
+    assert_eq!(kind, ErrorKind::Contended);
+    assert!("warn".parse::<SnapshotCheck>().is_err());
+}
+
+#[test]
+fn fence_of_two_locks_names_the_stale_lock() {
+    let client = client("two", "");
+    let guards = ["key", "ticket"].map(|name| client.mutex(name).acquire(()).expect("free"));
+    for (stale, name) in ["key", "ticket"].into_iter().enumerate() {
+        let start = |guard: &Guard| guard.start_fence(FenceOptions::new(Dialect::Sqlite));
+        let mut fence = start(&guards[1]).expect("held");
+        fence.include(&start(&guards[0]).expect("held"));
+        for _ in 0..=stale {
+            fence.next_statement().expect("no failure");
+        }
+        fence.report_failure("integer overflow");
+        let error = fence.next_statement().expect_err("stale");
+        assert_eq!(
+            (error.kind(), error.resource()),
+            (ErrorKind::LeaseLost, Some(name))
+        );
+    }
 }
 
 #[test]

@@ -55,7 +55,7 @@ const scenarios = {
 
   async oldSnapshot() {
     const fence = (connection) => (guard) =>
-      guard.fence((sql) => connection.query(sql), { dialect: 'mysql', snapshot: 'strict' })
+      guard.fence((sql) => connection.query(sql), { dialect: 'mysql' })
     await tx.query('BEGIN')
     await tx.query('SELECT * FROM payments')
     await other.query('BEGIN')

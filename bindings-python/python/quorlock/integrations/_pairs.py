@@ -129,13 +129,13 @@ class _NativePair:
         done: str | None,
         unless_done: str | None,
         snapshot: str | None,
-    ) -> NativeFence | _FencePair:
+    ) -> NativeFence:
         self.check()
+        fence = self.adopted.start_fence(dialect, done, unless_done, snapshot)
         # The tokens of readers have no order, so the database cannot check them.
-        if self.keyed.mode not in (None, "write"):
-            return self.adopted.start_fence(dialect, done, unless_done, snapshot)
-        last = self.adopted.start_fence(dialect, done, unless_done, snapshot)
-        return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot), last)
+        if self.keyed.mode in (None, "write"):
+            fence.include(self.keyed.start_fence(dialect, None, None, snapshot))
+        return fence
 
     def keep_finished_work(self) -> None:
         for native in self.parts:
@@ -199,20 +199,6 @@ class _NativePair:
     def abandon(self) -> NativeCall:
         self.key_call = self.keyed.abandon()
         return self.adopted.abandon()
-
-
-class _FencePair:
-    """A `NativeFence` that runs the statements of two fences in order."""
-
-    def __init__(self, first: NativeFence, last: NativeFence) -> None:
-        self._current, self._last = first, last
-
-    def next_statement(self, failure: str | None) -> str | None:
-        statement = self._current.next_statement(failure)
-        if statement is None and self._current is not self._last:
-            self._current = self._last
-            return self._last.next_statement(None)
-        return statement
 
 
 def _take_key_call(guard: Holding) -> NativeCall | None:
