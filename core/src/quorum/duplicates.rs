@@ -128,7 +128,9 @@ fn evidence(nodes: &NodeSet, value: &[u8], is_once: bool) -> Evidence {
         // A publisher may never send its job.
         true => !nodes.env.bugs.has(InjectedBug::DuplicateWithoutNote),
         // A failed job that is kept queued has the token of an ordinary holder.
-        false => is_once && !owner.runs_once_job(),
+        false => {
+            is_once && !owner.runs_once_job() && !nodes.env.bugs.has(InjectedBug::MutexIsDuplicate)
+        }
     };
     match needs_note {
         true => Evidence::NeedsNote(owner),

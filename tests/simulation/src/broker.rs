@@ -10,6 +10,7 @@
 mod completing;
 mod crashing;
 pub(crate) mod directed;
+mod editing;
 mod forgetting;
 mod freeing;
 
@@ -178,6 +179,9 @@ pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, se
         let calls = operator_rng.within(plan.scenario.forget_calls);
         if calls > 0 && lock_type == LockType::Once {
             actor(operator_rng.draw()).start(move |operator| operator.forget_repeatedly(calls));
+        }
+        if scenario.edits.1 > 0 && lock_type == LockType::Once {
+            actor(operator_rng.draw()).start(Actor::edit_repeatedly);
         }
         let mut starts_at = rng.below(plan.quiet_micros / 2);
         for _ in 0..rng.within(scenario.publications) {

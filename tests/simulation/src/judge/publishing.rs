@@ -269,9 +269,10 @@ impl Judge {
             || payment.is_once
                 && payment.was_done
                 && self.forgotten_at(index).is_none_or(|at| began <= at);
-        // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
+        // Every holder that is not a publisher causes "duplicate", unless the job runs once. Among two nodes, one key
+        // blocks every majority.
         let has_other_holders = plan.scenario.lock_breaks.1 > 0
-            || plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
+            || !payment.is_once && plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
         // Workers use the ticket's TTL as `keep_queued`.
         let kept_until =
             |discarded_at| keys_end(discarded_at) + micros(plan.ticket_ttl) * 101 / 100;

@@ -49,6 +49,7 @@ const SCHEDULERS: PublishScenario = PublishScenario {
     fail: 400,
     kill: 15,
     freeze: 15,
+    edits: (0, 0),
     backlog: Some(BACKLOG),
 };
 

@@ -18,6 +18,7 @@ const JOB: PublishScenario = PublishScenario {
     fail: 0,
     kill: 0,
     freeze: 0,
+    edits: (0, 0),
     backlog: None,
 };
 

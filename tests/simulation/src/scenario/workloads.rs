@@ -83,6 +83,8 @@ pub struct PublishScenario {
     pub kill: u64,
     /// The chance that a process is frozen at such a point. Calm runs have no freezes.
     pub freeze: u64,
+    /// How many times other work holds the mutex with the name of each run-once payment.
+    pub edits: Span,
     /// Replaces the short queue with a queue that outlasts the tickets.
     pub backlog: Option<BacklogScenario>,
 }
@@ -99,6 +101,7 @@ pub(super) const PUBLISHING: PublishScenario = PublishScenario {
     fail: 200,
     kill: 80,
     freeze: 80,
+    edits: (0, 0),
     backlog: None,
 };
 
@@ -322,6 +325,22 @@ impl Scenario {
     pub fn calm_publishing() -> Self {
         Scenario {
             calm: 1000,
+            ..Scenario::publishing()
+        }
+    }
+
+    /// Other work holds the mutex with the name of a run-once payment. Half of the runs have healthy nodes.
+    pub fn edited_payments() -> Self {
+        Scenario {
+            workload: Workload::Publishing(PublishScenario {
+                once: 1000,
+                edits: (2, 6),
+                ..PUBLISHING
+            }),
+            multi: 0,
+            semaphore: 0,
+            shared: 0,
+            calm: 500,
             ..Scenario::publishing()
         }
     }

@@ -166,7 +166,7 @@ impl Judge {
     }
 
     /// Records that `client` may hold the lock of `payment` until [`Judge::delivery_ended`].
-    pub(super) fn lock_use_began(
+    pub(crate) fn lock_use_began(
         &mut self,
         now: u64,
         client: usize,
