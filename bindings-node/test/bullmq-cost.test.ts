@@ -189,16 +189,23 @@ test('a job makes few engine calls, and has an abort controller only if its work
     controllers.resetCalls()
     await lockedProcessor(client, work)(job as never, undefined, cancelled)
     assert.equal(controllers.callCount(), expected)
-    assert.equal(calls.splice(0).length, 8)
+    assert.equal(calls.splice(0).length, 9)
   }
 })
 
-test('using() makes five engine calls if its function cannot observe a loss', async (t) => {
+test('using() makes six engine calls if its function cannot observe a loss', async (t) => {
   await using client = new Client(memory())
   const mutex = client.mutex('counted')
   const calls = recordEngineCalls(t, 'Bridge')
   await mutex.using(() => Promise.resolve())
-  assert.deepEqual(calls.splice(0), ['acquire', 'remainingMs', 'loss', 'release', 'loss'])
+  assert.deepEqual(calls.splice(0), [
+    'acquire',
+    'beginWork',
+    'remainingMs',
+    'loss',
+    'finish',
+    'loss',
+  ])
   await mutex.using((guard) => Promise.resolve(guard.resource))
   assert.ok(calls.includes('watch'))
 })

@@ -72,11 +72,11 @@ async function outcome(queue: Queue<Data>, job: { id?: string } | null): Promise
   return finished?.returnvalue ?? finished?.failedReason
 }
 
-test('AlreadyDoneError completes a job without a retry, and spends its ticket', async (t) => {
+test('AlreadyDoneError fails a job without a run-once lock', async (t) => {
   const work = t.mock.fn(() => Promise.reject(new AlreadyDoneError()))
   const [queue] = open(t, lockedProcessor<Transfer, unknown>(client, work, { key }))
   const data = { account: 'done' }
-  const options = { attempts: 3 }
+  const options = { attempts: 2 }
   const published = await addLocked(queue, client.mutex('account:done'), 'pay', data, {
     job: options,
   })
@@ -84,22 +84,20 @@ test('AlreadyDoneError completes a job without a retry, and spends its ticket', 
   const plain = await queue.add('pay', data as Data, options)
   for (const job of [published, plain]) {
     await outcome(queue, job)
-    assert.equal(await job.getState(), 'completed')
-    const { logs } = await queue.getJobLogs(job.id ?? '')
-    assert.ok(logs.some((line) => line.includes("the job's work is already done")))
+    assert.equal(await job.getState(), 'failed')
   }
-  assert.equal(work.mock.callCount(), 2)
-  await assert.rejects(client.adopt(published.data.quorlock.ticket ?? ''), {
-    ticketState: 'spent',
-  })
+  assert.equal(work.mock.callCount(), 4)
 })
 
-test('a direct call of a processor resolves after AlreadyDoneError', async () => {
+test('a direct call of a processor passes on AlreadyDoneError', async () => {
   const work = (): Promise<never> => Promise.reject(new AlreadyDoneError())
   const job = { data: { account: 'direct' } } as never
-  assert.equal(await lockedProcessor<Transfer, unknown>(client, work, { key })(job), undefined)
+  await assert.rejects(
+    lockedProcessor<Transfer, unknown>(client, work, { key })(job),
+    AlreadyDoneError,
+  )
   const unlocked = lockedProcessor<Transfer, unknown>(client, work, { whenUnlocked: 'run' })
-  assert.equal(await unlocked(job), undefined)
+  await assert.rejects(unlocked(job), AlreadyDoneError)
 })
 
 test('a retry acquires the lock for the updated data', { timeout: 30_000 }, async (t) => {

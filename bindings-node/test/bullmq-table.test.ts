@@ -143,7 +143,7 @@ class Player {
       if (step.broker === 'down') job.updateData = () => Promise.reject(BROKER_DOWN)
       if (action === 'fail') throw DECLINED
       if (action === 'lose') await this.#client.simulateLoss(step.lock ?? LOCK)
-      if (action === 'close') await this.close()
+      if (action === 'close') await this.#client.close(0)
       if (action === 'fence') seen.fenced = await fence(guard)
       guard?.check()
       return null

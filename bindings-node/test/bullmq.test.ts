@@ -201,9 +201,9 @@ test('the lock of a delayed job is kept until it is due, and for its ttl after t
     return Ticket.decode(job?.data.quorlock.ticket ?? '').ttlMs
   }
   assert.equal(await ttlOf(undefined, 23_000), 23_000)
-  assert.equal(await ttlOf(60_000, 300), 60_300)
-  assert.equal(await ttlOf(60_000.5, 300), 60_301)
-  assert.equal(await ttlOf(60_000), 70_000)
+  assert.equal(await ttlOf(60_000, 30_000), 90_000)
+  assert.equal(await ttlOf(60_000.5, 30_000), 90_001)
+  assert.equal(await ttlOf(60_000), 660_000)
   assert.equal(await ttlOf(2 * day, 300), day)
   await assert.rejects(ttlOf(60_000, day + 1), InvalidArgumentError)
   await assert.rejects(ttlOf(60_000, '300' as never), InvalidArgumentError)
@@ -438,7 +438,7 @@ test('a ticket tells why it is refused', async () => {
     )
   const guard = await client.adopt(ticket)
   assert.equal(await state(), 'adopted')
-  await guard.release()
+  await guard.complete()
   assert.equal(await state(), 'spent')
   const other = await (await singleNode.mutex('told').acquire()).detach()
   await expire(other.encode())

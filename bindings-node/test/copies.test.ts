@@ -18,7 +18,6 @@ import type * as opentelemetry from 'quorlock/opentelemetry'
 import type * as prometheus from 'quorlock/prometheus'
 
 import { gc, later, memory } from './nodes.js'
-import { captureWarnings } from './process-warnings.js'
 
 /** The package as Jest loads it for a test file: a copy in the file's own world, on the process's one native module. */
 function loadInto(context: Context): typeof quorlock {
@@ -206,18 +205,22 @@ test('a processor runs the ticket of a job with the client of another copy', asy
   await assert.rejects(processor(job ?? assert.fail()), /aborted: true/)
 })
 
-test('a processor sees the errors and the fences of another copy', async (t) => {
-  const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
+test('a processor sees the errors and the fences of another copy', async () => {
   await using client = new page.Client(memory(), LONG_TTL)
   const run = (work: bullmq.LockedWork<object, void>): Promise<unknown> =>
-    route.lockedProcessor(client, work, { key: () => 'a' })({ data: {} } as never)
-  await run(() => Promise.reject(new page.AlreadyDoneError()))
-  assert.equal(warnings().length, 1)
+    route.lockedProcessor(client, work, { key: () => client.once('a', 60_000) })({
+      data: {},
+    } as never)
   const unfenced = run((_, guard) => {
     void guard.fence(() => Promise.resolve())
     return Promise.resolve()
   })
   await assert.rejects(unfenced, /was not awaited/)
+  const execute = (sql: string): void => {
+    if (sql.includes('quorlock_done')) throw new Error('quorlock_done_rejected_a')
+  }
+  await run((_, guard) => guard.fence(execute, { dialect: 'sqlite', done: 'a' }))
+  assert.ok(await client.once('a', 60_000).isDone())
 })
 
 test('a copy traces and measures the client of another copy', async () => {

@@ -140,7 +140,7 @@ test('redlock does not report a missing quorum as a locked resource', async (t) 
   )
 })
 
-test('a release after a loss records a once job when the kept work ends', async (t) => {
+test('a release after a loss keeps a once job until the kept work ends, and records nothing', async (t) => {
   const job = clientOf(t).once('a', ttlMs)
   const guard = await job.begin()
   assert.ok(guard)
@@ -152,5 +152,5 @@ test('a release after a loss records a once job when the kept work ends', async 
   await guard.release()
   await assertOccupied(guard.client)
   upload.end()
-  assert.equal(await job.begin(), null)
+  assert.ok(await job.run(() => undefined))
 })

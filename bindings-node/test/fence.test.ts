@@ -11,7 +11,6 @@ import { AlreadyDoneError, Client, LeaseLostError, type FenceOptions, type Guard
 import { addLocked, lockedProcessor } from 'quorlock/bullmq'
 
 import { memory } from './nodes.js'
-import { captureWarnings } from './process-warnings.js'
 
 const VECTORS = JSON.parse(
   readFileSync(resolve(__dirname, '../../../tests/vectors/sql.json'), 'utf8'),
@@ -66,8 +65,7 @@ for (const { id, row } of VECTORS.done) {
   })
 }
 
-test("a repeat of a job's own run-once name completes the job without a warning", async (t) => {
-  const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
+test("only a repeat of a job's own run-once name completes the job", async (t) => {
   const { client, execute } = setUp(t)
   const queue = {
     add: (_: string, data: object) => Promise.resolve({ data, opts: {} } as never),
@@ -75,24 +73,24 @@ test("a repeat of a job's own run-once name completes the job without a warning"
   }
   const once = (name: string) => client.once(name, 60_000)
   const cases = [
-    { published: once('a'), fence: { done: 'a' }, warns: false },
-    { published: once('b'), fence: { unlessDone: 'b' }, warns: false },
-    { key: once('c'), fence: { done: 'c' }, warns: false },
-    { published: client.mutex('account'), key: once('d'), fence: { done: 'd' }, warns: false },
-    { published: once('e'), fence: { done: 'e:step' }, warns: true },
-    { published: client.mutex('f'), fence: { done: 'f' }, warns: true },
+    { published: once('a'), fence: { done: 'a' }, fails: false },
+    { published: once('b'), fence: { unlessDone: 'b' }, fails: false },
+    { key: once('c'), fence: { done: 'c' }, fails: false },
+    { published: client.mutex('account'), key: once('d'), fence: { done: 'd' }, fails: false },
+    { published: once('e'), fence: { done: 'e:step' }, fails: true },
+    { published: client.mutex('f'), fence: { done: 'f' }, fails: true },
   ]
-  for (const { published, key, fence, warns } of cases) {
+  for (const { published, key, fence, fails } of cases) {
     const done = fence.done ?? fence.unlessDone
     await client.mutex('earlier').using((guard) => guard.fence(execute, { dialect, done }))
-    const before = warnings().length
     const job = published ? await addLocked(queue, published, 'pay', {}) : { data: {} }
     const work = async (_: unknown, guard: Guard) => {
       await guard.fence(execute, { dialect, ...fence })
       return 'repeated'
     }
-    assert.equal(await lockedProcessor(client, work, { key: () => key })(job as never), undefined)
-    assert.equal(warnings().length - before, Number(warns), done)
+    const running = lockedProcessor(client, work, { key: () => key })(job as never)
+    if (fails) await assert.rejects(running, AlreadyDoneError)
+    else assert.equal(await running, undefined)
   }
 })
 
@@ -135,17 +133,16 @@ test('a wrapped error is explained, and other errors are unchanged', async (t) =
   )
 })
 
-test('a doubtful ID commits, and its repeat warns', async (t) => {
-  const { client, db, execute } = setUp(t)
-  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+test('an ID with a missing value or an object is rejected', async (t) => {
+  const { client, db, execute, names } = setUp(t)
   await using guard = await client.mutex('a').acquire()
   db.exec('BEGIN')
-  for (const done of ['charge:42:null', 'debit:undefined', 'debit-null']) {
-    await guard.fence(execute, { dialect, done })
-    await assert.rejects(guard.fence(execute, { dialect, done }), AlreadyDoneError)
+  for (const id of ['charge:42:null', 'debit:undefined', 'debit-null', 'debit:[object Object]']) {
+    await assert.rejects(guard.fence(execute, { dialect, done: id }), { field: 'fence.done' })
+    const check = guard.fence(execute, { dialect, unlessDone: id })
+    await assert.rejects(check, { field: 'fence.unless_done' })
   }
-  const messages = warn.mock.calls.map((call) => String(call.arguments[0]))
-  assert.equal(messages.filter((message) => message.includes('a missing value')).length, 3)
+  assert.deepEqual(names('quorlock_done'), [])
 })
 
 test('an undefined ID warns that nothing is recorded', async (t) => {
@@ -233,9 +230,8 @@ function runJob(client: Client, name: string, work: (guard: Guard) => unknown): 
   >[0])
 }
 
-test('a job that ends at a repeated ID completes with a warning', async (t) => {
+test('a batch that ends at a repeated ID fails', async (t) => {
   const { client, db, execute, names } = setUp(t)
-  const warn = t.mock.method(process, 'emitWarning', () => undefined)
   const pay = (ids: string[]) => (guard: Guard) => {
     for (const done of ids) {
       db.exec('BEGIN')
@@ -247,24 +243,8 @@ test('a job that ends at a repeated ID completes with a warning', async (t) => {
     }
   }
   await runJob(client, 'batch', pay(['1', '2']))
-  await runJob(client, 'batch', pay(['1', '2']))
-  assert.ok(warn.mock.calls.some((call) => String(call.arguments[0]).includes('already done')))
-  await runJob(client, 'batch', pay(['3', '1']))
-  assert.equal(names('quorlock_done').length, 3)
-})
-
-test('a transaction that is retried inside a job does not make its duplicate fail', async (t) => {
-  const { client, db, execute } = setUp(t)
-  t.mock.method(process, 'emitWarning', () => undefined)
-  const pay = (guard: Guard) => {
-    for (const end of ['ROLLBACK', 'COMMIT']) {
-      db.exec('BEGIN')
-      guard.fenceSync(execute, { done: '1' })
-      db.exec(end)
-    }
-  }
-  await runJob(client, 'single', pay)
-  await runJob(client, 'single', pay)
+  await assert.rejects(runJob(client, 'batch', pay(['1', '2', '3'])), AlreadyDoneError)
+  assert.equal(names('quorlock_done').length, 2)
 })
 
 test('an oversized ID is rejected for its size', async (t) => {

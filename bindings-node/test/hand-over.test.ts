@@ -23,7 +23,7 @@ test('the documented publisher loses no job when the queue fails', async () => {
   const statuses = async (queue: object): Promise<string[]> =>
     (await publish(client, queue, [{ id: '42', attempt: 1 }])).map(({ status }) => status)
 
-  assert.deepEqual(await statuses(failing), ['failed'])
+  await assert.rejects(statuses(failing), { name: 'PublishError', message: /the queue is down/ })
   assert.deepEqual(await statuses(working), ['published'])
   assert.deepEqual(await statuses(working), ['held'])
   assert.equal(jobs.length, 1)

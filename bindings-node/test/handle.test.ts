@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 
-import { AlreadyDoneError, Client, LeaseLostError, Ticket, type Guard } from 'quorlock'
+import { Client, LeaseLostError, Ticket, type Guard } from 'quorlock'
 import { connectable, defer, lastValueFrom, map, Subject } from 'rxjs'
 
 import { memory } from './nodes.js'
@@ -110,15 +110,6 @@ test('an Observable of the work runs once, under the lock', async (t) => {
   const result = await client.handle(ticket, (guard) => defer(() => isHeld(guard)))
   assert.ok(result !== null && (await lastValueFrom(result)))
   assert.equal(isHeld.mock.callCount(), 1)
-})
-
-test('AlreadyDoneError completes the job, with a warning', async (t) => {
-  const { client, ticket } = await open(t)
-  const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
-  const repeat = () => Promise.reject(new AlreadyDoneError('repeated'))
-  assert.equal(await client.handle(ticket, repeat), null)
-  assert.ok(await client.once('job', 60_000).isDone())
-  assert.equal(warnings().length, 1)
 })
 
 test('a job with an unawaited fence is recorded, so that its transaction is not repeated', async (t) => {

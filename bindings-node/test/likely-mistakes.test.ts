@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { Client } from 'quorlock'
-import { Locked } from 'quorlock/nestjs'
+import { Locked, Scheduled } from 'quorlock/nestjs'
 
 import { memory } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
@@ -21,15 +21,11 @@ test('tryAcquire warns once if it is asked to wait', async (t) => {
   assert.match(warnings().join(), /waitMs is ignored/)
 })
 
-test('@Locked() warns once about a key with a % placeholder', (t) => {
-  const warnings = captureWarnings(t, 'QUORLOCK_NAME_DOUBTFUL')
-  for (const key of ['c:{0}', 'discount:10%', 'path:%d0%b0']) Locked(key)
-  assert.deepEqual(warnings(), [])
-  for (const key of ['c:%s', 'c:%s', ['a', 'c:%d']]) Locked({ key })
-  assert.deepEqual(
-    warnings().map((message) => /"(.*)"/.exec(message)?.[1]),
-    ['c:%s', 'c:%d'],
-  )
+test('a key with a % placeholder is rejected', () => {
+  for (const key of ['c:{0}', 'discount:10%', 'sale:10%off', 'path:%d0%b0']) Locked(key)
+  for (const key of ['c:%s', 'c:%s_x', ['a', 'c:%d']])
+    assert.throws(() => Locked({ key }), /"%[sd]", which is not a valid placeholder/)
+  assert.throws(() => Scheduled('report:%s'), /fixed name/)
 })
 
 test('a call that ignores a function warns once, and still succeeds', async (t) => {

@@ -123,7 +123,7 @@ test('a processor gets the client, however it is made', async (t) => {
   )
 })
 
-test('AlreadyDoneError completes the job of a LockedWorkerHost', async (t) => {
+test('AlreadyDoneError fails the job of a LockedWorkerHost', async (t) => {
   const name = `host-${++last}`
   const work = t.mock.fn(() => Promise.reject(new AlreadyDoneError()))
 
@@ -134,8 +134,7 @@ test('AlreadyDoneError completes the job of a LockedWorkerHost', async (t) => {
     }
   }
 
-  // The job has neither a result nor a failure reason.
-  assert.equal(await done(t, name, Repeated), '')
+  assert.equal(await done(t, name, Repeated), 'the job is already done')
   assert.equal(work.mock.callCount(), 1)
 })
 

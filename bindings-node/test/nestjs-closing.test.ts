@@ -188,7 +188,7 @@ test('a shutdown without a pending record gives the client one second to close',
   const app = await start({ imports: [QuorlockModule.forRoot({ nodes: memory() })] })
   const client = app.get(Client)
   const guard = await client.once('recorded', HOUR_MS).begin()
-  await guard?.release()
+  await guard?.complete()
   const close = t.mock.method(client, 'close')
   await app.close()
   assert.deepEqual(close.mock.calls[0]?.arguments, [1_000])

@@ -20,7 +20,7 @@ import { currentGuard, Locked, QuorlockModule, Scheduled } from 'quorlock/nestjs
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { long, startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, waitUntil } from './nodes.js'
+import { gc, later, memory, waitUntil } from './nodes.js'
 
 /** Longer than the default 5 s plus the second of grace. */
 const SLOW_MS = 6_500
@@ -296,7 +296,7 @@ async function closeDuringFiring(
   let hasStarted = false
 
   class Tasks {
-    @Scheduled('task')
+    @Scheduled({ key: 'task', windowMs: 60_000 })
     async run(): Promise<void> {
       hasStarted = true
       await body(currentGuard(), currentGuard().signal)
@@ -344,7 +344,7 @@ for (const shutdownMs of [undefined, 8_000, Infinity]) {
         const hooks = new EventEmitter()
 
         class Outbox {
-          @Scheduled('outbox')
+          @Scheduled({ key: 'outbox', windowMs: 60_000 })
           async drain(): Promise<void> {
             events.push('started')
             await once(hooks, 'stop', { signal: currentGuard().signal })
@@ -380,7 +380,7 @@ for (const shutdownMs of [undefined, 6_000]) {
     class Outbox {
       draining: Promise<void> | undefined
 
-      @Scheduled('outbox')
+      @Scheduled({ key: 'outbox', windowMs: 60_000 })
       run(): Promise<void> {
         return (this.draining = this.drain())
       }
@@ -420,7 +420,7 @@ for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
     }
 
     class Outbox {
-      @Scheduled('outbox')
+      @Scheduled({ key: 'outbox', windowMs: 60_000 })
       async drain(): Promise<void> {
         events.push('started')
         await once(hooks, 'stop', finishes ? { signal: currentGuard().signal } : {})
@@ -456,7 +456,7 @@ async function closeWithOtherHook(
   }
 
   class Outbox {
-    @Scheduled('outbox')
+    @Scheduled({ key: 'outbox', windowMs: 60_000 })
     async drain(): Promise<{ hasHookRun: boolean }> {
       while (!isDone(hasHookRun, batches++) && currentGuard().isHeld) await later(100)
       return { hasHookRun }
@@ -504,7 +504,7 @@ async function closeWithDatabase(
   }
 
   class Tasks {
-    @Scheduled('task')
+    @Scheduled({ key: 'task', windowMs: 60_000 })
     async run(): Promise<void> {
       events.push('started')
       await body(currentGuard(), currentGuard().signal)
@@ -544,7 +544,7 @@ cases.set('shutdownMs includes the time before the hooks', async () => {
   let signal: AbortSignal | undefined
 
   class Tasks {
-    @Scheduled('task')
+    @Scheduled({ key: 'task', windowMs: 60_000 })
     async run(): Promise<void> {
       signal = currentGuard().signal
       await once(signal, 'abort')
@@ -579,7 +579,7 @@ cases.set('a hook can still stop other work cleanly after a slow scheduled metho
     started = 0
     isStopping = false
 
-    @Scheduled('task')
+    @Scheduled({ key: 'task', windowMs: 60_000 })
     async run(): Promise<void> {
       this.started++
       await once(currentGuard().signal, 'abort')
@@ -672,6 +672,17 @@ cases.set('a leader is stopped, keeps its lock meanwhile, and cannot campaign ag
   })
 })
 
+cases.set('a leader is stopped even if its election was garbage-collected', async () => {
+  await closeDuringTask(async (client) => {
+    await using term = await client.elect('leader').waitUntilLeader()
+    await later(50)
+    gc()
+    // Neither the signal nor `isHeld` is used, because a shutdown has other limits for those.
+    while (term.loss === null) await later(50)
+    assert.equal(term.loss, 'closed')
+  })
+})
+
 cases.set('the standby of an election is stopped', () =>
   assert.rejects(
     closeDuringTask((client) => client.elect('held').waitUntilLeader()),
@@ -681,7 +692,7 @@ cases.set('the standby of an election is stopped', () =>
 
 cases.set('the standby of a schedule is stopped', () =>
   assert.rejects(
-    closeDuringTask((client) => client.schedule('held').run(() => 0)),
+    closeDuringTask((client) => client.schedule('held').run({ due: Date.now() }, () => 0)),
     { ...CLOSED, message: /within 5000 ms/ },
   ),
 )

@@ -59,7 +59,7 @@ async function start(
 class Billing {
   hasStarted = false
 
-  @Scheduled('billing')
+  @Scheduled({ key: 'billing', windowMs: 60_000 })
   async bill(): Promise<boolean> {
     this.hasStarted = true
     await later(100)

@@ -7,7 +7,7 @@ import { test, type TestContext } from 'node:test'
 
 import { Module, type INestApplicationContext, type Provider, type Type } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
-import { Cron, CronExpression, Interval, ScheduleModule } from '@nestjs/schedule'
+import { Cron, CronExpression, Interval, ScheduleModule, Timeout } from '@nestjs/schedule'
 import { CronTime } from 'cron'
 import { Client, InvalidArgumentError, NotHeldError } from 'quorlock'
 import {
@@ -16,6 +16,7 @@ import {
   Locked,
   QuorlockModule,
   Scheduled,
+  scheduleOf,
   type ScheduledOptions,
 } from 'quorlock/nestjs'
 
@@ -83,7 +84,7 @@ test('the window is found if another decorator is between the timer and @Schedul
   class Jobs {
     @Cron('* * * * * *')
     @Locked('other')
-    @Scheduled('job')
+    @Scheduled({ key: 'job', windowMs: 60_000 })
     async run(): Promise<void> {
       await Promise.resolve()
     }
@@ -91,14 +92,33 @@ test('the window is found if another decorator is between the timer and @Schedul
   await assert.rejects(start(t, Jobs), /Set windowMs: 1000 /)
 })
 
+test('the window of a cron timer that fires within a minute is its shortest gap', async (t) => {
+  const Jobs = jobs(Cron('*/10 * * * * *'))
+  const instance = (await start(t, Jobs)).get(Jobs)
+  const minuteMs = Math.floor(Date.now() / 60_000) * 60_000
+  const now = t.mock.method(Date, 'now')
+  for (const dueMs of [minuteMs, minuteMs + 10_000]) {
+    now.mock.mockImplementation(() => dueMs + 3_000)
+    assert.deepEqual(await instance.run(), new Date(dueMs))
+  }
+})
+
+test('a method without a timer needs a window, except for a manual run', async (t) => {
+  const Jobs = jobs(() => undefined)
+  const instance = (await start(t, Jobs)).get(Jobs)
+  await assert.rejects(instance.run(), /windowMs.* is required, because Jobs\.run has neither/)
+  assert.ok((await scheduleOf(instance, 'run').runNow()) instanceof Date)
+})
+
 test('startup fails if the window does not fit the timer', async (t) => {
   const cases: [MethodDecorator, Partial<ScheduledOptions>, RegExp][] = [
     [
       Cron('*/10 * * * * *'),
-      {},
+      { windowMs: 60_000 },
       /Jobs\.run has @Cron\('\*\/10 \* \* \* \* \*'\).*Set windowMs: 10000 /,
     ],
-    [Cron('@secondly'), {}, /Set windowMs: 1000 /],
+    [Cron('@secondly'), { windowMs: 2000 }, /Set windowMs: 1000 /],
+    [Timeout(1000), {}, /windowMs.* is required/],
     [Cron('*/5 * * * *'), { windowMs: 600_000 }, /Set windowMs: 300000 /],
     [Cron('0 3 * * *'), { windowMs: 0 }, /windowMs/],
     [Cron('*/10 * * * * *'), { windowMs: 10 }, /in milliseconds.*Set windowMs: 10000 /],
@@ -177,7 +197,7 @@ test('startup fails if two providers inherit one scheduled method', async (t) =>
 
 test('an override can repeat the key of the method that it overrides', async (t) => {
   class Child extends jobs(Cron('0 3 * * *')) {
-    @Scheduled('job')
+    @Scheduled({ key: 'job', windowMs: 60_000 })
     override run(): Promise<Date> {
       return Promise.resolve(new Date(0))
     }
@@ -188,7 +208,7 @@ test('an override can repeat the key of the method that it overrides', async (t)
 test('an overridden method does not reserve its key', async (t) => {
   const Base = jobs(Cron('0 3 * * *'))
   class Child extends Base {
-    @Scheduled('child')
+    @Scheduled({ key: 'child', windowMs: 60_000 })
     override run(): Promise<Date> {
       return Promise.resolve(new Date(0))
     }
@@ -198,12 +218,12 @@ test('an overridden method does not reserve its key', async (t) => {
 
 test('two clients can use the same key', async (t) => {
   class Jobs {
-    @Scheduled('job')
+    @Scheduled({ key: 'job', windowMs: 60_000 })
     first(): Promise<string> {
       return Promise.resolve('first')
     }
 
-    @Scheduled({ key: 'job', client: 'other' })
+    @Scheduled({ key: 'job', client: 'other', windowMs: 60_000 })
     second(): Promise<string> {
       return Promise.resolve('second')
     }
@@ -329,7 +349,7 @@ test('@Locked with the same key does not wait for itself in either order', async
     @Scheduled('outer')
     async outer(): Promise<void> {}
 
-    @Scheduled('inner')
+    @Scheduled({ key: 'inner', windowMs: 60_000 })
     @Locked('inner')
     inner(): Promise<string> {
       return Promise.resolve('ran')
@@ -359,7 +379,7 @@ for (const outcome of ['returns', 'throws']) {
   test(`a shutdown waits for a running method, which counts as a run only if it returns (${outcome})`, async (t) => {
     const events = new EventEmitter()
     class Jobs {
-      @Scheduled('job')
+      @Scheduled({ key: 'job', windowMs: 60_000 })
       async run(): Promise<string> {
         events.emit('started', currentDue())
         await once(events, 'destroyed')

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { after, before, test, type TestContext } from 'node:test'
+import { inspect } from 'node:util'
 
 import { Queue, Worker, type Job } from 'bullmq'
 import {
@@ -9,6 +10,7 @@ import {
   ClientClosedError,
   InvalidArgumentError,
   LockTimeoutError,
+  PublishError,
   Ticket,
   type PublishJob,
   type PublishResult,
@@ -17,14 +19,12 @@ import { addLockedBulk, lockedProcessor, type BulkJob, type Locked } from 'quorl
 import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { memory, PATIENT, waitUntil } from './nodes.js'
-import { captureWarnings } from './process-warnings.js'
 
 interface Order {
   readonly id: string
 }
 
 const RETENTION_MS = 60_000
-const FAILED = 'QUORLOCK_PUBLISH_FAILED'
 
 let server: Server
 let last = 0
@@ -60,8 +60,17 @@ const keep = (ticket: Ticket): Ticket => ticket
 const statuses = (results: PublishResult<unknown>[]): string[] => results.map((one) => one.status)
 const never = (): Promise<never> => new Promise(() => undefined)
 
-test('publishMany returns the status of each job in order, and warns once of failures', async (t) => {
-  const warnings = captureWarnings(t, FAILED)
+/** Returns the error with which a bulk call must reject. */
+async function failureOf<T>(call: Promise<PublishResult<T>[]>): Promise<PublishError<T>> {
+  const error = await call.then(
+    () => assert.fail('the call succeeded'),
+    (thrown: unknown) => thrown,
+  )
+  assert.ok(error instanceof PublishError, inspect(error))
+  return error as PublishError<T>
+}
+
+test('publishMany tries every job, and then rejects with all results in order', async (t) => {
   const client = open(t)
   await client.once('queued', RETENTION_MS).publish(keep)
   await client.once('done', RETENTION_MS).run(() => undefined)
@@ -71,12 +80,14 @@ test('publishMany returns the status of each job in order, and warns once of fai
   jobs.push({ lock: client.mutex(running.resource), data: '' })
   jobs.push({ lock: client.mutex('mutex'), data: 'mutex' })
   const options = { ttlMs: 60_000, delayMs: 500 }
-  const results = await client.publishMany(jobs, options, (ticket, data) => {
-    if (data === 'bad') throw error
-    return data === 'worse' ? Promise.reject(error) : `${data} ${ticket.resource} ${ticket.ttlMs}`
-  })
+  const failure = await failureOf(
+    client.publishMany(jobs, options, (ticket, data) => {
+      if (data === 'bad') throw error
+      return data === 'worse' ? Promise.reject(error) : `${data} ${ticket.resource} ${ticket.ttlMs}`
+    }),
+  )
   const empty = { value: undefined, error: undefined }
-  assert.deepEqual(results, [
+  assert.deepEqual(failure.results, [
     { ...empty, name: 'queued', status: 'held' },
     { ...empty, name: 'bad', status: 'failed', error },
     { ...empty, name: 'new', status: 'published', value: 'new new 60500' },
@@ -87,13 +98,18 @@ test('publishMany returns the status of each job in order, and warns once of fai
   ])
   const again = await client.publishMany(jobsOf(client, 'bad', 'new', 'mutex'), keep)
   assert.deepEqual(statuses(again), ['published', 'held', 'held'])
-  assert.deepEqual(warnings(), [
-    '2 of 7 jobs could not be published. The first error, for "bad", is: the broker is down',
-  ])
+  assert.deepEqual(
+    [failure.code, failure.cause, failure.message],
+    [
+      'QUORLOCK_PUBLISH_FAILED',
+      error,
+      '2 of 7 jobs could not be published. The first error, for "bad", is: the broker is down',
+    ],
+  )
+  assert.doesNotMatch(inspect(failure, { depth: null }) + JSON.stringify(failure), /60500/)
 })
 
 test('an invalid job fails alone, and an invalid call rejects', async (t) => {
-  const warnings = captureWarnings(t, FAILED)
   const client = open(t)
   const invalid = [
     null,
@@ -103,14 +119,17 @@ test('an invalid job fails alone, and an invalid call rejects', async (t) => {
     { lock: client.mutex('typo'), date: 1 },
     { lock: client.mutex('') },
     { lock: client.once('retention', NaN) },
+    ...jobsOf(client, 'payment-undefined'),
   ] as PublishJob<string>[]
-  const results = await client.publishMany([...invalid, ...jobsOf(client, 'valid')], keep)
+  const { results } = await failureOf(
+    client.publishMany([...invalid, ...jobsOf(client, 'valid')], keep),
+  )
   assert.equal(results.pop()?.status, 'published')
   const names = results.map(({ name }) => name)
-  assert.deepEqual(names, [null, null, null, null, 'typo', '', 'retention'])
+  assert.deepEqual(names, [null, null, null, null, 'typo', '', 'retention', 'payment-undefined'])
   for (const { error } of results) assert.ok(error instanceof InvalidArgumentError)
   assert.match(String(results[1]?.error), /jobs\[1\].*must be \{ lock, data \}/)
-  assert.deepEqual(statuses(await client.publishMany(invalid.slice(0, 1), keep)), ['failed'])
+  await assert.rejects(client.publishMany(invalid.slice(0, 1), keep), PublishError)
   assert.deepEqual(await client.publishMany([], keep), [])
 
   const publish = client.publishMany.bind(client) as (...args: unknown[]) => Promise<unknown>
@@ -121,18 +140,18 @@ test('an invalid job fails alone, and an invalid call rejects', async (t) => {
   await assert.rejects(publish(jobs, { ttlMs: 1 }, keep), { argument: 'ttlMs' })
   await assert.rejects(publish(jobs, { delayMs: -1 }, keep), { field: 'publish.delay_ms' })
   await assert.rejects(publish(jobs, { acquire: { ttlMs: 1 } }, keep), InvalidArgumentError)
-  assert.equal(warnings().length, 2)
 })
 
 test('a hanging send fails after the TTL, and stops no other job', long('short TTL'), async (t) => {
-  captureWarnings(t, FAILED)
   const client = open(t)
   let finish: (() => void) | undefined
   const hanging = new Promise<void>((resolve) => (finish = resolve))
-  const results = await client.publishMany(
-    jobsOf(client, 'hanging', 'next'),
-    { acquire: { ttlMs: 2_000 } },
-    (_, name) => (name === 'hanging' ? hanging : undefined),
+  const { results } = await failureOf(
+    client.publishMany(
+      jobsOf(client, 'hanging', 'next'),
+      { acquire: { ttlMs: 2_000 } },
+      (_, name) => (name === 'hanging' ? hanging : undefined),
+    ),
   )
   finish?.()
   await client.health()
@@ -242,7 +261,6 @@ test('addLockedBulk rejects an ID that all jobs would share', async (t) => {
 })
 
 test('addLockedBulk applies the options of each job, and workers adopt the locks', async (t) => {
-  const warnings = captureWarnings(t, FAILED)
   const [client, queue] = [open(t), openQueue(t)]
   await queue.add('other', {} as never, { jobId: 'taken', delay: 60_000 })
   const jobs = [
@@ -254,10 +272,12 @@ test('addLockedBulk applies the options of each job, and workers adopt the locks
     orderOf(client, 'repeated', { repeat: { every: 1_000 } } as object),
     { ...orderOf(client, 'no data'), data: 1 as never },
   ]
-  const results = await addLockedBulk(queue, jobs, { ttlMs: 60_000, job: { attempts: 3 } })
+  const { results, message } = await failureOf(
+    addLockedBulk(queue, jobs, { ttlMs: 60_000, job: { attempts: 3 } }),
+  )
   const failed = ['failed', 'failed', 'failed']
   assert.deepEqual(statuses(results), ['failed', 'published', 'published', 'held', ...failed])
-  assert.match(warnings().join(), /^4 of 7 jobs .* must be \{ lock, name, data, opts \}/)
+  assert.match(message, /^4 of 7 jobs .* must be \{ lock, name, data, opts \}/)
   // The status narrows the type of `value`.
   const added: Job<Locked<Order>>[] = results.flatMap((result) =>
     result.status === 'published' ? [result.value] : [],

@@ -53,7 +53,7 @@ test('a run-once ticket lasts ten minutes, and its worker records the job', asyn
   const once = client.once('job', 60_000)
   const ticket = await once.publish(keep)
   assert.deepEqual([ticket?.isOnce, ticket?.ttlMs], [true, 600_000])
-  await (await client.adopt(ticket ?? '')).release()
+  await (await client.adopt(ticket ?? '')).complete()
   assert.equal(await once.isDone(), true)
   assert.equal(await once.publish(fail), null)
 })
@@ -76,7 +76,7 @@ test('a worker can complete the job inside send, without a warning', async (t) =
   const warnings = captureWarnings(t, 'QUORLOCK_TICKET_NOT_CONFIRMED')
   const client = open(t)
   const mutex = client.mutex('job')
-  await mutex.publish(async (ticket) => (await client.adopt(ticket)).release())
+  await mutex.publish(async (ticket) => (await client.adopt(ticket)).complete())
   assert.ok(await mutex.publish(keep))
   assert.deepEqual(warnings(), [])
 })
@@ -133,7 +133,7 @@ test('inspect shows the state of a job', async (t) => {
   assert.ok(Math.abs((jobAgeMs ?? NaN) + (jobRemainingMs ?? NaN) - 3_600_000) < toleranceMs)
 })
 
-test('a key with data and an unconfirmed record each cause a process warning', async (t) => {
+test('a key with data is an error, and an unconfirmed record causes a process warning', async (t) => {
   const { mock } = t.mock.method(process, 'emitWarning', () => undefined)
   const warned = (pattern: RegExp): Promise<boolean> =>
     waitUntil('the warning is emitted', () =>
@@ -145,14 +145,11 @@ test('a key with data and an unconfirmed record each cause a process warning', a
   const client = new Client(server.url, { ...PATIENT, ttlMs: 60_000 })
   try {
     await redis.call('HSET', 'row', 'total', '30')
-    assert.equal(await client.once('row', 60_000).publish(keep), null)
-    await warned(/row.*keyPrefix.*QUORLOCK_KEY_COLLISION/)
+    await assert.rejects(client.once('row', 60_000).publish(keep), { name: 'ConfigError' })
 
     const ticket = await client.mutex('job').publish(keep)
     assert.ok(ticket)
-    const guard = await client.adopt(ticket)
-    await redis.call('CONFIG', 'SET', 'min-replicas-to-write', '1')
-    await guard.release()
+    await client.handle(ticket, () => redis.call('CONFIG', 'SET', 'min-replicas-to-write', '1'))
     await redis.call('CONFIG', 'SET', 'min-replicas-to-write', '0')
     await warned(/QUORLOCK_JOB_NOT_RECORDED/)
   } finally {

@@ -28,7 +28,7 @@ after(() => client.close())
 const work = (): never => assert.fail('the work must not run')
 const queue = { add: work, getJob: work }
 const once = client.once('once', 60_000)
-const schedule = client.schedule('schedule')
+const schedule = client.schedule('schedule', { windowMs: 60_000 })
 
 class Host extends LockedWorkerHost<object, void> {
   protected work = work

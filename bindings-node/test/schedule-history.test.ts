@@ -7,7 +7,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 import {
   AbortError,
-  AlreadyDoneError,
   Client,
   type Guard,
   type Schedule,
@@ -27,7 +26,7 @@ function replicas(t: TestContext, options?: ScheduleOptions): [Schedule, Schedul
   const replica = (): Schedule => {
     const client = new Client(nodes)
     t.after(() => client.close())
-    return client.schedule('report', options)
+    return client.schedule('report', { windowMs: 60_000, ...options })
   }
   return [replica(), replica()]
 }
@@ -215,15 +214,6 @@ test('work that abandons its guard resolves, and its firing stays unfinished', a
   assert.equal(await reader.resume(() => undefined), 1)
   assert.deepEqual(await reader.unfinished(), [])
   assert.deepEqual((await reader.lastRun())?.due, new Date(due + 1))
-})
-
-test('AlreadyDoneError is passed through, and the run is recorded as succeeded', async (t) => {
-  const [runner, reader] = replicas(t)
-  const work = (): never => {
-    throw new AlreadyDoneError('an earlier run has committed')
-  }
-  await assert.rejects(runner.run(work), AlreadyDoneError)
-  assert.equal(await outcomeOf(reader), 'succeeded')
 })
 
 test(

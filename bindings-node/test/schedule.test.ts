@@ -103,7 +103,7 @@ for (const takeover of [true, false]) {
       let waiting: Promise<boolean> | undefined
       const running = first.schedule.run({ due, signal: controller.signal }, async (guard) => {
         waiting = second.schedule.run({ due }, () => undefined)
-        if (cause === 'close') return first.client.close()
+        if (cause === 'close') return first.client.close(0)
         if (cause === 'abort') controller.abort()
         else guard.abandon()
         throw stopped
@@ -173,6 +173,16 @@ test('invalid input is rejected before any I/O', async (t) => {
     /generator/,
   )
   assert.equal(client.stats().acquired, before.acquired)
+})
+
+test('a call without due needs a window', async (t) => {
+  const [{ schedule }] = replicas(t)
+  await assert.rejects(
+    schedule.run(() => assert.fail()),
+    invalid('windowMs', /due/),
+  )
+  await assert.rejects(schedule.begin(), invalid('windowMs', /due/))
+  assert.equal(await schedule.runNow(() => 'ran'), 'ran')
 })
 
 test('a timer that fires more often than the window causes one warning', async (t) => {

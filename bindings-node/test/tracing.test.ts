@@ -152,7 +152,7 @@ test('the hold span shows a loss that the release finds', async (t) => {
   assert.deepEqual(children, ['acquire acquired', 'hold lost'])
 })
 
-test('a traced guard is still released when it is garbage-collected', async (t) => {
+test('the span of a garbage-collected guard ends', async (t) => {
   const { client, spans } = traced(t)
   t.mock.method(process, 'emitWarning', nothing)
   await client.mutex('a').acquire().then(nothing)

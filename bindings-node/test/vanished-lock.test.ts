@@ -99,22 +99,19 @@ test('a finished firing is recorded', async (t) => {
   )
 })
 
-for (const releases of [false, true]) {
-  test(`a finished job logs the loss and completes (own release: ${releases})`, async (t) => {
-    const { client, redis, queue, nextJob } = await setUp(t)
-    const once = client.once('a', 60_000)
-    await addLocked(queue, once, 'pay', {})
-    const job = await nextJob()
-    const processor = lockedProcessor(client, async (_: Job<Data>, guard) => {
-      await redis.flushdb()
-      if (releases) await guard.release()
-      return 'paid'
-    })
-    assert.equal(await processor(job), 'paid')
-    assert.ok(await once.isDone())
-    await waitForLog(queue, job)
+test('a finished job logs the loss and completes', async (t) => {
+  const { client, redis, queue, nextJob } = await setUp(t)
+  const once = client.once('a', 60_000)
+  await addLocked(queue, once, 'pay', {})
+  const job = await nextJob()
+  const processor = lockedProcessor(client, async () => {
+    await redis.flushdb()
+    return 'paid'
   })
-}
+  assert.equal(await processor(job), 'paid')
+  assert.ok(await once.isDone())
+  await waitForLog(queue, job)
+})
 
 test('a @Locked method rejects, unless it processes a queued job', async (t) => {
   const { redis, url, queue, nextJob } = await setUp(t)

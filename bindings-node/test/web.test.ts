@@ -134,7 +134,7 @@ for (const path of [
       const report = path.includes('cloudflare') ? 'may' : 'report/may'
       const guard = await client.once(`example:report:${report}`, 60_000).begin()
       const busy = await client.mutex('lock:invoice:42').using(get)
-      await guard?.release()
+      await guard?.complete()
       await client.close()
       await redis.stop()
       assert.deepEqual({ busy, outage: await get() }, { busy: 409, outage: 503 })
