@@ -62,14 +62,19 @@ export class Worker extends bullmq.Worker {
 /** Makes the scheduler's bulk call. */
 export async function publish(addLockedBulk, queue, jobs) {
   batch = { began: now() }
-  const results = await addLockedBulk(queue, jobs, {
-    ttlMs: Math.round(settings.ticket_ttl * 1000),
-  })
-  for (const { name, status } of results) {
-    if (status === 'published' || status === 'failed')
-      record('returned', paymentOf(name), batch.began)
+  let results = []
+  try {
+    results = await addLockedBulk(queue, jobs, { ttlMs: Math.round(settings.ticket_ttl * 1000) })
+    return results
+  } catch (error) {
+    results = error.results ?? []
+    throw error
+  } finally {
+    for (const { name, status } of results) {
+      if (status === 'published' || status === 'failed')
+        record('returned', paymentOf(name), batch.began)
+    }
   }
-  return results
 }
 
 /** Records a pass, and waits while the run holds the scheduler. Returns the milliseconds to sleep. */

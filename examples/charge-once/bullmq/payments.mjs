@@ -1,5 +1,6 @@
 // Publishes and charges payments. The programs and the unit tests call these two functions.
 
+import { PublishError } from 'quorlock'
 import { addLockedBulk } from 'quorlock/bullmq'
 import { pool, recordResult, startAttempt, update } from './database.mjs'
 import { nameOf } from './names.mjs'
@@ -40,8 +41,12 @@ export async function publishPage(client, queue, after) {
     const lock = client.once(nameOf(data), WEEK_MS)
     return { lock, name: 'charge', data }
   })
-  // The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
-  const results = await addLockedBulk(queue, jobs)
+  // The call skips queued, running and completed jobs. The next pass retries the failed jobs.
+  const results = await addLockedBulk(queue, jobs).catch((error) => {
+    if (!(error instanceof PublishError)) throw error
+    console.error(error.message)
+    return error.results
+  })
   // An unpaid row would be charged again once Redis and the provider have forgotten its name.
   for (const row of rows.filter((_, index) => results[index].status === 'done')) {
     const isSet = await update(SET_UNKNOWN, [row.id, row.attempt])

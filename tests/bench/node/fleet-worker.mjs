@@ -49,6 +49,9 @@ while (connected.length < clients) {
   connected.push(...(await Promise.all(times(batch, isPeer ? connectPeer : connectQuorlock))))
 }
 
+/** Releases a lock, and records a run-once job or a firing as done. */
+const end = (guard) => (kind === 'once' || kind === 'schedule' ? guard.complete() : guard.release())
+
 let held = []
 let acquired = 0
 let inUse = 0
@@ -61,7 +64,7 @@ async function call(index, holdMs) {
   inUse += 1
   await sleep(holdMs * (0.5 + Math.random()))
   inUse -= 1
-  await guard?.release()
+  if (guard !== null) await end(guard)
 }
 
 const commands = {
@@ -72,7 +75,7 @@ const commands = {
     held = await Promise.all(times(limit, () => acquire()))
   },
   async release() {
-    await Promise.all(held.map((guard) => guard.release()))
+    await Promise.all(held.map(end))
   },
   start(callers, holdMs) {
     times(callers, (index) => call(index, holdMs))

@@ -72,7 +72,7 @@ class Actor {
     return addLocked(this.queue, lock, 'charge', {}, options)
   }
 
-  /** Returns whether a job was published. Throws the error of the first failed row. */
+  /** Returns whether a job was published. Throws if a row has failed. */
   async publishBatch() {
     // Concurrent sends can share one write, which would leave no point between two jobs.
     const add = this.queue.add.bind(this.queue)
@@ -85,7 +85,6 @@ class Actor {
       opts: JOB_OPTIONS,
     }))
     const results = await addLockedBulk(this.queue, jobs, { ttlMs: this.settings.ticket_ttl_ms })
-    for (const { status, error } of results) if (status === 'failed') throw error
     return results.some(({ status }) => status === 'published')
   }
 
@@ -127,6 +126,8 @@ class Actor {
       await guard?.fence((statement) => this.execute(statement), options)
     } catch (error) {
       await this.execute('ROLLBACK')
+      // With a mutex, the ID is not the name of a run-once lock, so an uncaught error would fail the job.
+      if (error.name === 'AlreadyDoneError' && !this.onceLock()) return
       throw error
     }
     await this.execute(`INSERT INTO payments VALUES ('${name}')`)

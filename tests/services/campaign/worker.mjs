@@ -2,7 +2,7 @@
 import { unlinkSync, writeSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { Worker } from 'bullmq'
-import { Client } from 'quorlock'
+import { AlreadyDoneError, Client } from 'quorlock'
 import { lockedProcessor } from 'quorlock/bullmq'
 
 const { Pool } = createRequire(new URL('../node/', import.meta.url))('pg')
@@ -65,6 +65,8 @@ async function debit({ data: { payment, account, cents, split } }, guard) {
     await db.query('COMMIT')
   } catch (error) {
     await db.query('ROLLBACK')
+    // An earlier delivery has committed the job's only debit.
+    if (error instanceof AlreadyDoneError) return
     throw error
   } finally {
     db.release()

@@ -2,7 +2,7 @@ import { InjectQueue } from '@nestjs/bullmq'
 import { Injectable, Logger } from '@nestjs/common'
 import { Interval } from '@nestjs/schedule'
 import { Queue } from 'bullmq'
-import { Client } from 'quorlock'
+import { Client, PublishError } from 'quorlock'
 import { addLockedBulk, type Locked } from 'quorlock/bullmq'
 import { Scheduled } from 'quorlock/nestjs'
 import { nameOf } from './names.js'
@@ -50,8 +50,12 @@ export class BillingService {
       const lock = this.locks.once(nameOf({ id, attempt }), WEEK_MS)
       return { lock, name: 'charge', data: { id, attempt } }
     })
-    // The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
-    const results = await addLockedBulk(this.queue, jobs)
+    // The call skips queued, running and completed jobs. The next pass retries the failed jobs.
+    const results = await addLockedBulk(this.queue, jobs).catch((error: unknown) => {
+      if (!(error instanceof PublishError)) throw error
+      Logger.error(error.message)
+      return error.results
+    })
     // An unpaid row would be charged again once Redis and the provider have forgotten its name.
     for (const [index, { name, status }] of results.entries())
       if (status === 'done' && (await this.store.setUnknown(rows[index])))

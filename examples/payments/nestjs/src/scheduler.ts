@@ -4,7 +4,7 @@ import { InjectQueue } from '@nestjs/bullmq'
 import { Injectable, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common'
 import { Queue } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client } from 'quorlock'
+import { Client, PublishError, type PublishResult } from 'quorlock'
 import { type Locked, addLockedBulk } from 'quorlock/bullmq'
 
 import { emit } from './emit.js'
@@ -15,6 +15,17 @@ import { settings } from './settings.js'
 /** How long the lock servers remember a completed payment. It must exceed any wait in a queue. */
 const RETENTION_MS = 3_600_000
 const INTERVAL_MS = 250
+
+/** Returns the results of a bulk call even if some jobs have failed. The next pass retries those jobs. */
+async function resultsOf<T>(call: Promise<PublishResult<T>[]>): Promise<PublishResult<T>[]> {
+  try {
+    return await call
+  } catch (error) {
+    if (!(error instanceof PublishError)) throw error
+    console.error(error.message)
+    return (error as PublishError<T>).results
+  }
+}
 
 /**
  * Publishes every unpaid payment in every pass, as a job that carries a run-once lock. The bulk calls
@@ -61,9 +72,11 @@ export class Scheduler implements OnApplicationBootstrap, OnModuleDestroy {
       .map((row) => ({ ...row, name: 'pay', opts: { delay: row.data.delayMs } }))
     const options = { ttlMs: settings.ticketTtlMs }
     const [queued, streamed] = await Promise.all([
-      addLockedBulk(this.queue, forQueue, options),
-      this.locks.publishMany(forStream, options, (ticket, job) =>
-        this.#addToStream(job, ticket.encode()),
+      resultsOf(addLockedBulk(this.queue, forQueue, options)),
+      resultsOf(
+        this.locks.publishMany(forStream, options, (ticket, job) =>
+          this.#addToStream(job, ticket.encode()),
+        ),
       ),
     ])
     for (const { value: job } of queued) {
