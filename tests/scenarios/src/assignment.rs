@@ -59,6 +59,11 @@ pub(crate) fn runs(cases: Vec<Case>, variants: &[Variant], alone: bool, short: b
             Some(variants) if short && case.engine_only => variants,
             _ => variants,
         };
+        let listed = variants.iter().filter(|variant| case.applies_to(variant));
+        let variants = &listed.cloned().collect::<Vec<_>>();
+        if variants.is_empty() {
+            continue;
+        }
         let actors = case.actors.len();
         let assignments = if alone || actors < 2 {
             assignments_at(0, actors, variants)
@@ -174,12 +179,28 @@ mod tests {
             servers: toml::from_str("").expect("defaults"),
             client: None,
             pairing,
+            languages: Vec::new(),
             engine_only: false,
             long: false,
             leaves_locks: false,
             repeat_if_paused: false,
             steps: Vec::new(),
         }
+    }
+
+    #[test]
+    fn scenario_with_languages_runs_only_in_those() {
+        let variants = ["a", "b", "c"].map(variant);
+        let names_for = |languages: &[&str]| -> Vec<String> {
+            let limited = Case {
+                languages: languages.iter().map(|name| (*name).to_owned()).collect(),
+                ..case("x", 2, Pairing::Rotation)
+            };
+            let runs = runs(vec![limited], &variants, true, false);
+            runs.into_iter().map(|run| run.name).collect()
+        };
+        assert_eq!(names_for(&["a", "c"]), ["x × a", "x × c"]);
+        assert!(names_for(&["d"]).is_empty());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::assignment::Pairing;
 use crate::step::Step;
+use crate::variant::{LANGUAGES, Variant};
 
 /// One scenario.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct Case {
     /// The options of each actor's initial client, or `None` if the scenario's steps create the clients.
     pub(crate) client: Option<Map<String, Value>>,
     pub(crate) pairing: Pairing,
+    /// The languages and variants that have the tested behaviour. Empty if all of them have it.
+    pub(crate) languages: Vec<String>,
     /// Whether the scenario tests only the engine, so that `--short` runs it in one language.
     pub(crate) engine_only: bool,
     /// Whether the scenario runs only if `QUORLOCK_LONG` is set.
@@ -70,6 +73,8 @@ struct File {
     #[serde(default, rename = "casts")]
     pairing: Pairing,
     #[serde(default)]
+    languages: Vec<String>,
+    #[serde(default)]
     engine_only: bool,
     #[serde(default)]
     long: bool,
@@ -105,6 +110,18 @@ impl Case {
     /// Parses the contents of a scenario file.
     pub(crate) fn parse(name: String, text: &str) -> Result<Case, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
+        let is_known = |name: &&String| {
+            let variant = name
+                .strip_suffix("-async")
+                .or(name.strip_suffix("-blocking"));
+            match variant {
+                Some(language) => ["rust", "python"].contains(&language),
+                None => LANGUAGES.contains(&name.as_str()),
+            }
+        };
+        if let Some(name) = file.languages.iter().find(|name| !is_known(name)) {
+            return Err(format!("languages: unknown language or variant {name:?}"));
+        }
         let steps = file.steps.into_iter().enumerate().map(|(index, fields)| {
             Step::parse(fields, &file.actors)
                 .map_err(|error| format!("step {}: {error}", index + 1))
@@ -123,12 +140,19 @@ impl Case {
             servers: file.servers.unwrap_or_else(default_servers),
             client: file.connect.then(|| file.client.unwrap_or_default()),
             pairing: file.pairing,
+            languages: file.languages,
             engine_only: file.engine_only,
             long: file.long,
             leaves_locks: file.leaves_locks,
             repeat_if_paused: file.repeat_if_paused,
             actors: file.actors,
         })
+    }
+
+    /// Returns whether `variant` takes part in this scenario.
+    pub(crate) fn applies_to(&self, variant: &Variant) -> bool {
+        let is_listed = |name: &String| *name == variant.name || *name == variant.language;
+        self.languages.is_empty() || self.languages.iter().any(is_listed)
     }
 
     /// Returns a lower bound of the duration, which is used to start long scenarios first.
@@ -165,6 +189,15 @@ mod tests {
     }
 
     #[test]
+    fn unknown_language_is_rejected() {
+        for name in ["pyhton", "node-async"] {
+            let text = format!("about = 'x'\nlanguages = ['c', '{name}']\nsteps = []");
+            let error = Case::parse("x".to_owned(), &text).expect_err(name);
+            assert!(error.contains(name), "{error}");
+        }
+    }
+
+    #[test]
     fn every_scenario_parses_and_is_listed_in_the_readme() {
         let cases =
             read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("cases")).expect("readable");
@@ -173,7 +206,9 @@ mod tests {
         let readme = include_str!("../README.md");
         let table = readme.split("## All scenarios").last().unwrap_or_default();
         for case in &cases {
+            let languages = case.languages.join(", ");
             let pairing = match case.pairing {
+                _ if !languages.is_empty() => &languages,
                 _ if case.engine_only => "engine only",
                 Pairing::Rotation => "",
                 Pairing::Pairs => "every pair",

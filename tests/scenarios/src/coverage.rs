@@ -17,6 +17,7 @@ pub(crate) fn check(cases: &[Case]) -> Result<(), String> {
     let covered: BTreeSet<String> = cases
         .iter()
         .filter(|case| !case.engine_only && !case.long && case.pairing != Pairing::Languages)
+        .filter(|case| case.languages.is_empty())
         .flat_map(Features::of)
         .collect();
     let mut errors = Vec::new();
@@ -188,6 +189,7 @@ mod tests {
         assert_eq!(check_with(""), Ok(()));
         assert!(check_with("engine_only = true").is_err());
         assert!(check_with("long = true").is_err());
+        assert!(check_with("languages = ['c']").is_err());
         assert!(check_with("casts = 'every language'").is_err());
     }
 }

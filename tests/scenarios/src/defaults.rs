@@ -17,17 +17,17 @@ pub(crate) fn past_ms() -> u64 {
 pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<String>) {
     let several = fields.get("kind").is_some_and(|kind| kind == "multi");
     let names: &[&str] = match call {
-        "connect" | "health" | "stats" | "locks" | "close" | "handle" => &["client"],
+        "connect" | "health" | "stats" | "locks" | "close" | "publish_many" => &["client"],
         "ticket" | "block" | "exit" | "cancel" => &[],
         "acquire" | "try_acquire" if several => &["client", "guard"],
         "acquire" | "try_acquire" | "begin_once" | "begin_firing" | "begin_limited" | "publish" => {
             &["client", "resource", "guard"]
         }
-        "adopt" => &["client", "guard"],
+        "adopt" | "handle" => &["client", "guard"],
         "inspect" | "break_lock" | "is_done" | "forget" => &["client", "resource"],
         "elect" => &["client", "resource", "election"],
         "won" => &["election", "guard"],
-        "is_leader" | "leader" | "resign" => &["election"],
+        "is_leader" | "leader" | "resign" | "drop_election" => &["election"],
         // All other operations act on a guard.
         _ => &["guard"],
     };

@@ -235,8 +235,9 @@ fn locks(server: &Server) -> Vec<String> {
         let goes = [":tomb:", ":spent:", ":ticket:"]
             .iter()
             .any(|mark| key.contains(mark))
-            || key.ends_with(":operations")
-            || key.ends_with(":runs");
+            || [":operations", ":runs", "expiries", "forwards"]
+                .iter()
+                .any(|suffix| key.ends_with(suffix));
         !stays && !goes
     });
     found

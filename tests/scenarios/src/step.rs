@@ -136,7 +136,7 @@ pub(crate) enum Nodes {
 }
 
 /// The request fields that a scenario may set. Parsing rejects unknown fields.
-const REQUEST_FIELDS: [&str; 27] = [
+const REQUEST_FIELDS: [&str; 28] = [
     "client",
     "nodes",
     "options",
@@ -160,6 +160,7 @@ const REQUEST_FIELDS: [&str; 27] = [
     "ticket_ttl_ms",
     "send",
     "work",
+    "done",
     "within_ms",
     "limit_ms",
     "ms",

@@ -112,9 +112,18 @@ static quorlock_status complete(call_of *call) {
     return quorlock_guard_complete(guard_of(call));
 }
 
-static quorlock_status abandon(call_of *call) {
+static quorlock_status end_work(call_of *call) {
+    if (named_set(&waiting_work, string_of(call->fields, "guard", &call->wrong), NULL) == NULL) {
+        return complete(call);
+    }
     put(call->out, "null");
-    return quorlock_guard_abandon(guard_of(call));
+    return QUORLOCK_OK;
+}
+
+static quorlock_status abandon(call_of *call) {
+    quorlock_guard *guard = guard_of(call);
+    put(call->out, "null");
+    return guard == NULL ? QUORLOCK_OK : quorlock_guard_abandon(guard);
 }
 
 static quorlock_status drop(call_of *call) {
@@ -188,7 +197,7 @@ quorlock_status call(const json *request, quorlock_canceller *canceller, buffer 
         { "won", won },                 { "is_leader", is_leader },     { "leader", leader },
         { "resign", resign },           { "close", close_client },      { "block", block },
         { "exit", leave },              { "begin_firing", begin_firing },
-        { "end_work", complete },       { "begin_limited", begin_limited },
+        { "end_work", end_work },       { "begin_limited", begin_limited },
         { "locks", list_locks },        { "break_lock", break_lock },   { "forget", forget },
         { "publish", publish },         { "publish_guard", publish_guard },
         { "handle", handle },

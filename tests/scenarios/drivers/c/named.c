@@ -20,6 +20,7 @@ struct named {
 named clients = { PTHREAD_MUTEX_INITIALIZER, NULL };
 named guards = { PTHREAD_MUTEX_INITIALIZER, NULL };
 named elections = { PTHREAD_MUTEX_INITIALIZER, NULL };
+named waiting_work = { PTHREAD_MUTEX_INITIALIZER, NULL };
 static named calls = { PTHREAD_MUTEX_INITIALIZER, NULL };
 /* Prevents `call_end` from freeing a canceller that `call_cancel` has looked up but not yet used. */
 static pthread_mutex_t canceller_in_use = PTHREAD_MUTEX_INITIALIZER;

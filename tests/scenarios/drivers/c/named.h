@@ -6,7 +6,7 @@
 
 /* One table of handles by name, for all threads. */
 typedef struct named named;
-extern named clients, guards, elections;
+extern named clients, guards, elections, waiting_work;
 
 /* The handle of this name; NULL where there is none, which the library refuses. */
 void *named_get(named *table, const char *name);

@@ -1,5 +1,9 @@
 // What the driver says, in the words of tests/scenarios/DRIVER.md.
 
+/** The rows of the reply to `publish_many`. */
+export const bulkOf = (results) =>
+  results.map(({ status, error }) => ({ status, code: error && (error.code ?? 'DRIVER') }))
+
 export const errorOf = (error) => ({
   code: error.code === 'ABORT_ERR' ? 'QUORLOCK_CANCELLED' : error.code,
   field: error.field,
@@ -9,6 +13,7 @@ export const errorOf = (error) => ({
   attempts: error.attempts,
   message: error.message,
   outcomes: error.outcomes.map(({ node, status, fault }) => ({ node, status, fault })),
+  results: error.results && bulkOf(error.results),
 })
 
 export const guardOf = (guard) => ({

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import sys
 import threading
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import wire
@@ -18,6 +20,13 @@ if TYPE_CHECKING:
     Work = Callable[[Any], Coroutine[Any, Any, None]]
 
 
+async def _wait_despite_loss(may_end: asyncio.Event) -> None:
+    """Waits like work that cannot stop immediately when the loss of its lock cancels it."""
+    while not may_end.is_set():
+        with suppress(asyncio.CancelledError):
+            await may_end.wait()
+
+
 class AsyncActor:
     """Clients and guards by the names the supervisor gave them."""
 
@@ -25,7 +34,7 @@ class AsyncActor:
         self._clients: dict[str, AsyncClient] = {}
         self._guards: dict[str, AsyncGuard] = {}
         self._elections: dict[str, AsyncElection] = {}
-        self._work: dict[str, tuple[asyncio.Event, asyncio.Task[None]]] = {}
+        self._work: dict[str, tuple[asyncio.Event, asyncio.Task[None] | None]] = {}
         self._under_way: dict[Any, asyncio.Task[None]] = {}
 
     def serve(self) -> None:
@@ -49,6 +58,8 @@ class AsyncActor:
                 sys.exit(request["code"])
             task = loop.create_task(self._answer(request))
             self._under_way[request["id"]] = task
+        for may_end, _ in self._work.values():
+            may_end.set()
         for client in self._clients.values():
             await client.close()
 
@@ -147,7 +158,7 @@ class AsyncActor:
         async def work(reply: Any) -> None:
             self._work[request["guard"]] = may_end, returned
             started.set_result(reply)
-            await may_end.wait()
+            await _wait_despite_loss(may_end)
 
         returned = asyncio.create_task(call(work))
         await asyncio.wait([started, returned], return_when=asyncio.FIRST_COMPLETED)
@@ -156,13 +167,15 @@ class AsyncActor:
     async def _do_end_work(self, request: dict[str, Any]) -> None:
         may_end, returned = self._work.pop(request["guard"])
         may_end.set()
-        await returned
+        if returned is not None:
+            await returned
 
     async def _do_complete(self, request: dict[str, Any]) -> None:
         await self._guards[request["guard"]].complete()
 
     async def _do_abandon(self, request: dict[str, Any]) -> None:
-        self._guards[request["guard"]].abandon()
+        if request["guard"] in self._guards:
+            self._guards[request["guard"]].abandon()
 
     async def _do_elect(self, request: dict[str, Any]) -> None:
         client, chosen = self._clients[request["client"]], wire.options(request.get("options"))
@@ -211,6 +224,11 @@ class AsyncActor:
 
     async def _do_drop(self, request: dict[str, Any]) -> None:
         self._guards.pop(request["guard"], None)
+        gc.collect()
+
+    async def _do_drop_election(self, request: dict[str, Any]) -> None:
+        del self._elections[request["election"]]
+        gc.collect()
 
     async def _do_detach(self, request: dict[str, Any]) -> Any:
         guard = self._guards[request["guard"]]
@@ -226,10 +244,24 @@ class AsyncActor:
             return wire.send(request, ticket)
 
         lock = wire.lock_to_publish(client, request)
-        return await lock.publish(send, ticket_ttl=wire.seconds(request.get("ticket_ttl_ms")))
+        return await lock.publish(send, **wire.options_of_publish(request))
+
+    async def _do_publish_many(self, request: dict[str, Any]) -> Any:
+        async def send(ticket: Ticket, _data: None) -> Any:
+            return wire.send(request, ticket)
+
+        client, chosen = self._clients[request["client"]], wire.options_of_publish(request)
+        return wire.bulk(await client.publish_many(wire.jobs(client, request), send, **chosen))
 
     async def _do_handle(self, request: dict[str, Any]) -> Any:
         async def work(guard: AsyncGuard) -> Any:
+            if request.get("work") == "waits":
+                may_end = asyncio.Event()
+                self._work[request["guard"]] = may_end, None
+                self._keep(request, guard)
+                await _wait_despite_loss(may_end)
+            if "done" in request:
+                await guard.fence(wire.execute_repeated_job, dialect="sqlite", done=request["done"])
             return wire.work(request, guard)
 
         client = self._clients[request["client"]]

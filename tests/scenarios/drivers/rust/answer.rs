@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorlock::{
     BreakReport, Error, ErrorKind, FencingToken, Health, Inspection, ListedHolder, Listing, Mode,
-    NodeStatus, Released, Stats, Ticket,
+    NodeStatus, PublishError, PublishResult, Released, Stats, Ticket,
 };
 use serde_json::{Value, json};
 
@@ -95,6 +95,26 @@ pub(crate) fn ticket(ticket: &Ticket) -> Value {
         "resource": ticket.resource(),
         "ttl_ms": ms(ticket.ttl()),
         "fencing_token": ticket.fencing_token().map(FencingToken::get),
+    })
+}
+
+/// Returns the reply to `publish_many`. Rust's `PublishError` has no code, so the driver adds it.
+pub(crate) fn bulk(
+    outcome: Result<Vec<PublishResult<Value, Failure>>, PublishError<Value, Failure>>,
+) -> Answer {
+    let rows = |results: Vec<PublishResult<Value, Failure>>| -> Value {
+        let rows = results.into_iter().map(|result| match result {
+            PublishResult::Published(_) => json!({ "status": "published" }),
+            PublishResult::Held => json!({ "status": "held" }),
+            PublishResult::Done => json!({ "status": "done" }),
+            PublishResult::Failed(Failure(error)) => {
+                json!({ "status": "failed", "code": error["code"] })
+            }
+        });
+        rows.collect()
+    };
+    outcome.map(rows).map_err(|error| {
+        Failure(json!({ "code": "QUORLOCK_PUBLISH_FAILED", "results": rows(error.into_results()) }))
     })
 }
 

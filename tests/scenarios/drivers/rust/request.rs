@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::{
-    AcquireOptions, BreakOptions, Client, ClientBuilder, Error, ListOptions, Mode, PublishOptions,
-    Ticket,
+    AcquireOptions, BreakOptions, Client, ClientBuilder, Dialect, Error, Fence, FenceOptions,
+    ListOptions, Mode, PublishOptions, Ticket,
 };
 use serde_json::{Map, Value, json};
 
@@ -48,7 +48,7 @@ impl Request {
     }
 
     /// Returns a required list of strings.
-    fn strings(&self, field: &str) -> Result<impl Iterator<Item = &str>, Failure> {
+    pub(crate) fn strings(&self, field: &str) -> Result<impl Iterator<Item = &str>, Failure> {
         let items = self.fields.get(field).and_then(Value::as_array);
         let strings: Option<Vec<&str>> =
             items.and_then(|items| items.iter().map(Value::as_str).collect());
@@ -125,11 +125,15 @@ impl Request {
         })
     }
 
-    /// Returns the options of `publish` and `publish_guard`.
+    /// Returns the options of `publish`, `publish_many` and `publish_guard`.
     pub(crate) fn publish_options(&self) -> Result<PublishOptions, Failure> {
-        Ok(match self.duration("ticket_ttl_ms")? {
-            Some(ttl) => PublishOptions::new().ticket_ttl(ttl),
+        let options = match self.duration("wait_ms")? {
+            Some(wait) => PublishOptions::new().acquire(AcquireOptions::new().wait(wait)),
             None => PublishOptions::new(),
+        };
+        Ok(match self.duration("ticket_ttl_ms")? {
+            Some(ttl) => options.ticket_ttl(ttl),
+            None => options,
         })
     }
 
@@ -146,8 +150,26 @@ impl Request {
         }
     }
 
+    /// Returns true if the work of `handle` must wait for `end_work`.
+    pub(crate) fn waits_in_work(&self) -> bool {
+        matches!(self.text("work"), Ok("waits"))
+    }
+
     /// Returns the reply for the work of `handle`, or fails if the request asks for that.
-    pub(crate) fn work(&self, is_adopted: bool) -> Answer {
+    pub(crate) fn work(
+        &self,
+        is_adopted: bool,
+        start_fence: impl FnOnce(FenceOptions) -> Result<Fence, Error>,
+    ) -> Answer {
+        if let Ok(id) = self.text("done") {
+            let mut fence = start_fence(FenceOptions::new(Dialect::Sqlite).done(id))?;
+            while let Some(statement) = fence.next_statement()? {
+                // This is how SQLite rejects an ID that it has already recorded.
+                if statement.contains("quorlock_done") {
+                    fence.report_failure("integer overflow");
+                }
+            }
+        }
         match self.text("work") {
             Ok("fails") => Err(Failure::of_driver("the work failed")),
             _ => Ok(json!({ "is_adopted": is_adopted })),
