@@ -49,9 +49,10 @@ pub type SendCallback =
 /// ```
 ///
 /// `ticket_ttl_ms` is how long the job keeps its lock while it waits for a worker (10 ms to 24 hours).
-/// Include any delay of the job. `QUORLOCK_UNSET`, or a value below the lock's TTL, selects the lock's
-/// TTL. The lock gets this TTL only after `send` has succeeded. If the process dies earlier, the lock
-/// expires after its ordinary TTL.
+/// Include any delay of the job. A value below the lock's TTL selects the lock's TTL. `QUORLOCK_UNSET`
+/// selects 10 minutes, and twice as long each time a ticket expires in the queue (see the client's
+/// `ticket_ttl_max_ms`). The lock gets this TTL only after `send` has succeeded. If the process dies
+/// earlier, the lock expires after its ordinary TTL.
 ///
 /// If another publisher is still sending, this call blocks for up to `wait_ms`, and at least for
 /// `node_timeout_ms`. It publishes the job if that send fails or its process dies. `options` may be
@@ -100,10 +101,9 @@ pub unsafe extern "C" fn quorlock_mutex_publish(
 /// neither published nor run again for `retention_ms`, even if a ticket expired and a second job was
 /// published. If the work fails, the job can be published again.
 ///
-/// For `ticket_ttl_ms`, `QUORLOCK_UNSET` selects 10 minutes, and twice as long each time a ticket expires
-/// in the queue (see the client's `ticket_ttl_max_ms`). A worker that adopts an expired ticket with
-/// `relock` takes the lock from a queued job of the same name. The lock is not renewed during `send`, so
-/// a send that hangs blocks other publishers for only one TTL.
+/// A worker that adopts an expired ticket with `relock` takes the lock from a queued job of the same
+/// name. The lock is not renewed during `send`, so a send that hangs blocks other publishers for only one
+/// TTL. If a mutex has the job's name, the call waits for it.
 ///
 /// Errors: the same as `quorlock_mutex_publish`.
 ///

@@ -73,8 +73,8 @@ pub struct CStats {
     /// unfinished firings that a run of this client has overtaken, until they are completed, discarded or
     /// older than the retention.
     pub firings_overdue: u64,
-    /// The number of run-once jobs that this client published again because their ticket had expired in the
-    /// queue. It rises if workers are behind or stopped, or if the queue loses jobs.
+    /// The number of jobs that this client published again because their ticket had expired in the queue.
+    /// It rises if workers are behind or stopped, or if the queue loses jobs.
     pub tickets_expired: u64,
     /// The number of adopt calls whose ticket had expired in the queue, including calls that acquired the
     /// lock again.

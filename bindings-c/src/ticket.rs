@@ -92,9 +92,9 @@ pub(crate) fn ticket_of(
 /// the process dies between a detach and the send, no job exists, but the lock stays held for `ttl_ms`.
 ///
 /// The ticket is valid for `ttl_ms` from now (10 ms to 24 hours), and is not renewed until it is
-/// adopted. Pass `QUORLOCK_UNSET` to use the lock's TTL. This function uses `ttl_ms` exactly, even
-/// if it is shorter than the lock's TTL. The other languages and the command-line tool use the
-/// longer of the two.
+/// adopted. Pass `QUORLOCK_UNSET` for 10 minutes, or the lock's TTL if that is longer. This function
+/// uses `ttl_ms` exactly, even if it is shorter than the lock's TTL. The other languages and the
+/// command-line tool use the longer of the two.
 ///
 /// ```c
 /// quorlock_ticket *ticket;
@@ -131,7 +131,7 @@ pub unsafe extern "C" fn quorlock_guard_detach(
     })
 }
 
-/// Starts a detach whose ticket is valid for exactly `ttl`, or for the lease's TTL by default.
+/// Starts a detach whose ticket is valid for exactly `ttl`, or for the engine's default.
 pub(crate) fn start_detach(guard: &Guard, ttl: Option<Duration>) -> Pending<Ticket> {
     match ttl {
         None => guard.start_detach(None),

@@ -92,8 +92,10 @@ impl Submission {
         };
         let mut pending = begin();
         match Pin::new(&mut pending).poll(&mut Context::from_waker(Waker::noop())) {
+            // A release without an outcome has freed the lock, so it was not rejected before it started.
             Poll::Ready(Err(error))
-                if matches!(error.kind(), ErrorKind::InvalidArgument | ErrorKind::Config) =>
+                if matches!(error.kind(), ErrorKind::InvalidArgument | ErrorKind::Config)
+                    && error.field() != Some("release") =>
             {
                 queue.remove(id);
                 return Err(error.into());

@@ -103,10 +103,13 @@ impl Lease {
         loop {
             let changed = self.changed.notified();
             if !self.has_running_work() {
-                return self.close();
+                break;
             }
             drop(timeout(self.time_to_deadline(), changed).await);
         }
+        self.close();
+        // The work's thread may have ended the lease, and not have sent its release yet.
+        self.finish_release(None).await;
     }
 
     /// Frees the lock because the client is closed.

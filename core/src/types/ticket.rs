@@ -47,7 +47,7 @@ const NOT_A_TICKET: &str =
 /// let guard = client.mutex("invoice:42").acquire(())?;
 /// let text = guard.detach()?.encode();
 /// let guard = client.adopt(&Ticket::decode(&text)?)?;
-/// guard.release()?;
+/// guard.complete()?;
 /// # Ok::<(), quorlock::Error>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]

@@ -143,7 +143,7 @@ impl User {
         world.judge().set_releasing(number, true);
         if !self.rng.chance(world.plan.scenario.forget) {
             let _ = self
-                .call("release", Duration::ZERO, None, guard.release())
+                .call("release", Duration::ZERO, None, guard.finish())
                 .await;
         }
         Delivery::Ran

@@ -241,7 +241,7 @@ fn free_queued_frees_every_kind_of_ticket_and_no_holder() {
         assert!(!has_key(ticket.resource()), "{ticket:?}");
         let options = quorlock::AcquireOptions::new().relock(!ticket.is_once());
         let worker = client.adopt_with(ticket, options).expect("runs");
-        worker.release().expect("done");
+        worker.complete().expect("done");
         let again = client.adopt(ticket).expect_err("done");
         assert_eq!(again.ticket_state(), Some(TicketState::Spent), "{ticket:?}");
     }
@@ -265,10 +265,10 @@ fn freed_mutex_ticket_is_expired_and_not_adopted_by_the_next_holder() {
     assert_eq!(state(), Some(TicketState::Expired));
     let worker = client.adopt(&copy).expect("queued");
     assert_eq!(state(), Some(TicketState::Expired));
-    worker.release().expect("done");
+    worker.complete().expect("done");
     let options = quorlock::AcquireOptions::new().relock(true);
     let worker = client.adopt_with(&freed, options).expect("runs");
-    worker.release().expect("done");
+    worker.complete().expect("done");
 }
 
 #[test]

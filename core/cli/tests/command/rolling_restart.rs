@@ -88,7 +88,7 @@ fn the_documented_procedure_keeps_locks_tickets_and_records_without_persistence(
     };
     let ticket = publish("queued").expect("a new job");
     let paid = job("paid").begin(()).expect("free").expect("a new job");
-    paid.release().expect("held");
+    paid.complete().expect("held");
 
     // Two restarts already erase a quorum.
     let (ended, restarts) = run_script(&servers, 2, Server::restart);
@@ -104,7 +104,7 @@ fn the_documented_procedure_keeps_locks_tickets_and_records_without_persistence(
     let is_queued = publish("queued").is_none();
     assert_eq!((is_done, is_queued), (true, true));
     let worker = client.adopt(&ticket).expect("a valid ticket");
-    worker.release().expect("held");
+    worker.complete().expect("held");
 }
 
 #[test]

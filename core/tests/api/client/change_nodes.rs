@@ -179,7 +179,7 @@ async fn running_job_and_ticket_survive_the_removal_of_a_node() {
     ours.change_nodes(list("marks", &[1, 2]), None)
         .await
         .expect("a valid change");
-    assert_eq!(guard.release().await.expect("held"), Released::Released);
+    guard.complete().await.expect("held");
     assert!(job.is_done().await.expect("nodes respond"));
     let adopted = client("marks", &[1, 2]).adopt(&ticket.expect("held")).await;
     assert!(

@@ -284,7 +284,7 @@ async fn flush_waits_until_a_finished_job_is_recorded() {
         } else {
             let guard = worker.adopt(&ticket).await.unwrap();
             pay_slowly(&guard).await.unwrap();
-            assert!(matches!(guard.release().await, Ok(Released::Unknown(_))));
+            assert!(matches!(guard.finish().await, Ok(Released::Unknown(_))));
         }
         assert!(started.elapsed() < Duration::from_secs(5));
         worker.start_flush().await.unwrap();

@@ -7,6 +7,7 @@ mod growth;
 mod keep_queued;
 mod once;
 mod other_holders;
+mod outcomes;
 mod publish;
 mod publish_many;
 mod publish_round_trips;

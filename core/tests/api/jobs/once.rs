@@ -34,7 +34,7 @@ async fn completed_job_does_not_start_again() {
             .expect("nodes respond")
             .expect("not done");
         assert!(guard.is_held() && guard.is_once() && !guard.is_adopted());
-        assert_eq!(guard.release().await.expect("held"), Released::Released);
+        guard.complete().await.expect("held");
         let again = theirs.once("report", HOUR);
         assert!(again.begin(()).await.expect("nodes respond").is_none());
         assert!(again.is_done().await.expect("nodes respond"));
@@ -110,7 +110,7 @@ async fn running_job_is_reported_as_held_and_not_as_done() {
     assert!(!job.is_done().await.expect("nodes respond"));
     let waiting = tokio::spawn(async move { job.begin(within(10_000)).await });
     tokio::time::sleep(Duration::from_millis(20)).await;
-    guard.expect("not done").release().await.expect("held");
+    guard.expect("not done").complete().await.expect("held");
     let begun = waiting.await.expect("no panic").expect("nodes respond");
     assert!(begun.is_none(), "the job was completed during the wait");
 }
@@ -129,7 +129,7 @@ async fn abandoned_or_dropped_job_can_start_again() {
     let inner = outer.reenter().expect("held");
     assert_eq!(inner.release().await.expect("held"), Released::StillHeld);
     outer.abandon();
-    begin(&theirs).await.release().await.expect("held");
+    begin(&theirs).await.complete().await.expect("held");
     let done = ours
         .once("job", HOUR)
         .begin(())
@@ -149,7 +149,7 @@ async fn job_is_not_recorded_as_done_if_its_client_closes_before_completion() {
     ours.close(Duration::from_secs(5)).await.expect("closes");
     let error = guard.complete().await.expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
-    let released = adopted.release().await.expect("not detached");
+    let released = adopted.finish().await.expect("not detached");
     assert_eq!(released, Released::AlreadyExpired);
     let again = theirs.once("job", HOUR).begin(()).await;
     assert!(
@@ -172,7 +172,7 @@ async fn failed_job_is_not_recorded_as_done_and_can_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_lost_its_lock_is_recorded_as_done_only_by_an_explicit_release() {
+async fn job_that_lost_its_lock_is_recorded_as_done_only_by_the_end_of_its_block() {
     let servers = Servers::start();
     let ours = servers.healthy_client();
     let job = ours.once("job", HOUR);
@@ -201,7 +201,7 @@ async fn job_that_lost_its_lock_is_recorded_as_done_only_by_an_explicit_release(
         .expect("nodes respond")
         .expect("not done");
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let released = guard.release().await.expect("not detached");
+    let released = guard.finish().await.expect("not detached");
     assert_eq!(released, Released::AlreadyExpired);
     assert!(job.is_done().await.expect("nodes respond"));
 }
@@ -240,7 +240,7 @@ async fn is_done_copies_the_completion_record_to_nodes_that_lack_it() {
         .begin(())
         .await
         .expect("nodes respond");
-    guard.expect("not done").release().await.expect("held");
+    guard.expect("not done").complete().await.expect("held");
     // One of these three nodes has the record. That is enough, and the check copies it to the other two.
     let second = client("forgot", [2, 3, 4]);
     assert!(
@@ -266,7 +266,7 @@ async fn job_can_run_again_only_after_the_retention() {
         .expect("nodes respond")
         .expect("not done");
     let released = tokio::time::Instant::now();
-    guard.release().await.expect("held");
+    guard.complete().await.expect("held");
     // `is_done` copies the record between nodes, which must not extend the retention.
     while job.is_done().await.expect("nodes respond") {
         assert!(

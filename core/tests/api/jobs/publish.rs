@@ -310,7 +310,7 @@ async fn run_once_job_is_neither_published_nor_run_after_completion() {
     let last = publish_once(&client).await.expect("not done");
     let last = Ticket::decode(&last.encode()).expect("valid");
     let guard = client.adopt(&last).await.expect("unused");
-    guard.release().await.expect("held");
+    guard.complete().await.expect("held");
     // The tickets' own marks have expired by now.
     sleep(WEEK / 2).await;
     assert!(publish_once(&client).await.is_none());

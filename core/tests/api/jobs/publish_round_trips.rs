@@ -44,7 +44,7 @@ async fn new_job_takes_one_round_trip_and_a_duplicate_at_most_two() {
         let queued = round_trips(job.publish((), keep)).await;
         let guard = worker.adopt(&ticket.expect("new")).await.expect("queued");
         let running = round_trips(job.publish((), keep)).await;
-        guard.release().await.expect("held");
+        guard.finish().await.expect("held");
         let done = round_trips(job.publish((), keep)).await;
         assert_eq!(
             (new, queued, running, done),
@@ -86,7 +86,7 @@ async fn batch_of_duplicates_takes_two_round_trips() {
             panic!("the first job is new");
         };
         let guard = worker.adopt(ticket).await.expect("queued");
-        guard.release().await.expect("held");
+        guard.finish().await.expect("held");
 
         let (count, results) = round_trips(client.publish_many(jobs(&client), (), send)).await;
         assert_eq!(count, expected, "{rows} rows on {size} nodes");

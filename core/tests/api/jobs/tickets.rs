@@ -98,7 +98,7 @@ async fn relock_is_rejected_while_another_worker_runs_the_same_ticket() {
             worker.start_abandon().await.expect("never fails");
         }
         let worker = second.adopt_with(&ticket, relock(MINUTE)).await;
-        let released = worker.expect(kind).release().await.expect("held");
+        let released = worker.expect(kind).finish().await.expect("held");
         assert_eq!(released, Released::Released, "{kind}");
         let again = first.adopt_with(&ticket, relock(MINUTE)).await;
         assert_state(kind, again, TicketState::Spent);

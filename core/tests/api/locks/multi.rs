@@ -172,7 +172,7 @@ async fn adopting_a_ticket_transfers_the_locks_of_all_its_names() {
     assert!(adopted.fencing_token() > ticket.fencing_token());
     let error = ours.adopt(&ticket).await.expect_err("in use");
     assert_eq!(error.kind(), ErrorKind::NotHeld);
-    adopted.release().await.expect("held");
+    adopted.complete().await.expect("held");
     assert!(is_free(&ours, "x,y").await && is_free(&ours, "ü").await);
     let error = ours.adopt(&ticket).await.expect_err("spent");
     assert!(

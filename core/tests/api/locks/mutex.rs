@@ -174,7 +174,7 @@ async fn lock_is_lost_with_hold_limit_when_hold_max_elapses() {
 #[tokio::test(start_paused = true)]
 async fn lock_is_lost_with_renewal_limit_when_renewals_max_is_reached() {
     let servers = Servers::start();
-    let client = servers.configured_client(|settings| settings.renewals_max = 2);
+    let client = servers.configured_client(|settings| settings.renewals_max = Some(2));
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let guard = client.mutex("a").acquire(short).await.expect("free");
     let loss = tokio::time::timeout(Duration::from_secs(20), guard.lost()).await;
@@ -184,7 +184,7 @@ async fn lock_is_lost_with_renewal_limit_when_renewals_max_is_reached() {
 }
 
 #[tokio::test]
-async fn ticket_can_be_adopted_only_once_and_is_spent_after_the_release() {
+async fn ticket_can_be_adopted_only_once_and_is_spent_after_its_completion() {
     let (publisher, worker, other) = (
         client("ticket", 5),
         client("ticket", 5),
@@ -208,7 +208,7 @@ async fn ticket_can_be_adopted_only_once_and_is_spent_after_the_release() {
         error.message().contains("already adopted this ticket"),
         "{error}"
     );
-    adopted.release().await.expect("held");
+    adopted.complete().await.expect("held");
     let error = other.adopt(&ticket).await.expect_err("spent");
     assert!(
         error.message().contains("cannot be adopted again"),
@@ -235,7 +235,7 @@ async fn adopted_lock_has_the_workers_ttl_instead_of_the_ticket_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn relock_acquires_an_expired_ticket_and_its_release_spends_the_ticket() {
+async fn relock_acquires_an_expired_ticket_and_its_completion_spends_the_ticket() {
     let servers = Servers::start();
     let (publisher, worker) = (servers.healthy_client(), servers.healthy_client());
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
@@ -262,7 +262,7 @@ async fn relock_acquires_an_expired_ticket_and_its_release_spends_the_ticket() {
     // The job fails, so the ticket stays usable.
     failed.abandon();
     let done = worker.adopt_with(&ticket, relock()).await.expect("free");
-    assert_eq!(done.release().await.expect("held"), Released::Released);
+    done.complete().await.expect("held");
     let error = publisher.adopt_with(&ticket, relock()).await;
     let error = error.expect_err("spent");
     assert!(

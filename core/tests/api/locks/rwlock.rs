@@ -328,7 +328,7 @@ async fn ticket_transfers_the_lock_in_every_mode() {
         if mode == Mode::Upgradeable {
             adopted.upgrade(()).await.expect("no readers");
         }
-        assert_eq!(adopted.release().await.expect("held"), Released::Released);
+        adopted.complete().await.expect("held");
         let error = one.adopt(&ticket).await.expect_err("spent");
         assert!(
             error.to_string().contains("cannot be adopted again"),

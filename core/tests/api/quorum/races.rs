@@ -481,7 +481,7 @@ async fn cleanup_tasks_do_not_accumulate_while_a_node_is_unreachable() {
         let guard = publisher.mutex(format!("job:{job}")).acquire(()).await;
         let ticket = guard.expect("free").detach_for(DAY).await.expect("held");
         let guard = consumer.adopt(&ticket).await.expect("unused");
-        guard.release().await.expect("held");
+        guard.finish().await.expect("held");
     }
     sleep(Duration::from_secs(15 * 60)).await;
     let left = TASKS.with(Cell::get) - before;

@@ -25,7 +25,7 @@ fn at(elapsed: Duration) -> SystemTime {
 }
 
 fn replica(servers: &Servers) -> Schedule {
-    servers.healthy_client().schedule("report")
+    servers.healthy_client().schedule("report").window(MINUTE)
 }
 
 fn firing(schedule: &Schedule, due: Duration) -> Firing {
@@ -287,8 +287,8 @@ async fn next_firing_waits_for_the_previous_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_keeps_its_lock_for_a_day_unless_the_client_sets_hold_max() {
-    for (hold_max, lasts) in [(Settings::default().hold_max, DAY), (2 * HOUR, 2 * HOUR)] {
+async fn run_keeps_its_lock_unless_the_client_sets_hold_max() {
+    for (hold_max, lasts) in [(None, 2 * DAY), (Some(2 * HOUR), 2 * HOUR)] {
         let settings = Settings {
             hold_max,
             ..Settings::default()

@@ -309,7 +309,7 @@ async fn with_clock_sets_the_due_time_and_each_due_time_runs_once() {
     let schedule = replica(&Servers::start());
     for (day, is_new) in [(1, true), (1, false), (2, true), (3, true)] {
         let now = UNIX_EPOCH + SECOND * 86_400 * day;
-        let schedule = schedule.with_clock(now);
+        let schedule = schedule.with_clock(now).window(SECOND * 60);
         let ran = schedule.run(None, (), async |_, due| Ok::<_, Error>(due));
         assert_eq!(ran.await.expect("no error"), is_new.then_some(now));
     }

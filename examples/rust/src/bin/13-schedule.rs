@@ -28,7 +28,7 @@ fn run_replica(replica: u32, start: SystemTime, reports: &AtomicUsize) -> quorlo
     for number in 1..=3 {
         let due = start + PERIOD * number;
         std::thread::sleep(due.duration_since(SystemTime::now()).unwrap_or_default());
-        // If your timer does not provide the planned time, pass `None` to use the current minute.
+        // If your timer does not provide the planned time, set the schedule's window and pass `None`.
         let result = schedule.run(Some(due), (), |_guard, _due| {
             println!("replica {replica} wrote report {number}");
             reports.fetch_add(1, Ordering::SeqCst);

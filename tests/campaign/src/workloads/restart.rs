@@ -216,7 +216,7 @@ impl Deployment<'_> {
         report.add("locks kept", (jobs.len() - lost.len()) as u64);
         report.add("locks lost in a long outage", lost.len() as u64);
         for job in jobs {
-            // Unlike `release`, dropping a guard does not complete a run-once job.
+            // Dropping a guard does not complete a run-once job.
             drop(job.guard);
             let next = job.rival_type.acquire(&newcomer, &job.name, TIMEOUT);
             next.and_then(|guard| guard.release())

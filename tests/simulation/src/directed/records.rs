@@ -35,7 +35,7 @@ pub(super) async fn ask_paused_server(stage: &Arc<Stage>) {
     let guard = begun
         .expect("the lock is free")
         .expect("the job is not done");
-    assert!(matches!(guard.release().await, Ok(Released::Released)));
+    assert!(matches!(guard.finish().await, Ok(Released::Released)));
     world.with_net(|net, now| net.kill_process(now, FIRST));
     reject(SECOND, unreachable);
     wipe(stage, paused);

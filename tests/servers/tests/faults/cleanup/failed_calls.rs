@@ -332,7 +332,7 @@ fn node_that_was_down_while_a_ticket_was_used_is_cleaned_up() {
             eventually(LONG, "the node is back", is_back);
             guard.abandon();
         } else {
-            guard.release().expect("held");
+            guard.complete().expect("held");
             servers[2].restart();
         }
         assert_nothing_held(&servers);

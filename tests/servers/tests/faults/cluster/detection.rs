@@ -33,7 +33,7 @@ fn every_lock_works(client: &blocking::Client) {
         let adopted = client.adopt(&ticket).expect("handed over");
         assert!(adopted.fencing_token() > Some(before));
         adopted.extend().expect("held");
-        adopted.release().expect("held");
+        adopted.complete().expect("held");
     }
     let permits = client.semaphore("permits", 3);
     let all: Vec<_> = (0..3)

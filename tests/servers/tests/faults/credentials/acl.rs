@@ -99,7 +99,7 @@ fn minimum_permissions_support_all_mutex_operations() {
         let ticket = first.detach().expect("allowed");
         let adopted = ours.adopt(&ticket).expect("allowed");
         assert!(adopted.fencing_token() > first.fencing_token());
-        assert_eq!(adopted.release().expect("held"), Released::Released);
+        adopted.complete().expect("held");
         let second = waiting
             .join()
             .expect("no panic")
@@ -122,7 +122,7 @@ fn locks_work_without_fencing_tokens_if_the_acl_denies_the_counters() {
         guard.extend().expect("allowed");
         let ticket = guard.detach().expect("allowed");
         let adopted = client.adopt(&ticket).expect("allowed");
-        assert_eq!(adopted.release().expect("held"), Released::Released);
+        adopted.complete().expect("held");
         let strict = as_user(&servers, Fencing::Required);
         let error = strict.mutex("a").acquire(within(10_000));
         let error = error.expect_err("a token is required");
@@ -300,7 +300,7 @@ fn documented_permissions_support_every_lock_type_without_acl_denials() {
         .expect("held");
     let adopted = theirs.adopt(&ticket).expect("once");
     adopted.extend().expect("held");
-    adopted.release().expect("held");
+    adopted.complete().expect("held");
     assert!(ours.inspect("a").expect("open").holder.is_none());
     assert!(ours.health().expect("a report").has_quorum());
     for server in &servers {

@@ -79,7 +79,7 @@ async fn check_jobs_that_end_under(
     }
     let releases = guards
         .into_iter()
-        .map(|guard| async move { guard.release().await });
+        .map(|guard| async move { guard.finish().await });
     for result in JoinSet::from_iter(releases).join_all().await {
         let is_expected = match &result {
             Ok(released) => can_write && matches!(released, Released::Unknown(_)),

@@ -258,7 +258,7 @@ fn no_spare_advice_adds_servers_without_downtime_and_keeps_locks_in_a_restart() 
     let mut old = deploy(1);
     assert!(warning(&old, "no_spare").is_some());
     let job = old.once("job", retention).begin(within(10_000));
-    job.expect("free").expect("new").release().expect("held");
+    job.expect("free").expect("new").complete().expect("held");
 
     for count in [2, 3] {
         let added = &servers[count - 1];

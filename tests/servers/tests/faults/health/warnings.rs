@@ -178,14 +178,14 @@ fn documented_permissions_enable_every_feature_without_warnings() {
         eventually(LONG, "the waiter is queued", || waits("a"));
         let ticket = mutex.detach().expect("held");
         let adopted = other.adopt(&ticket).expect("good");
-        adopted.release().expect("held");
+        adopted.complete().expect("held");
         waiting.join().expect("no panic").expect("held");
 
         let both = client.multi(["a", "b"]).acquire(()).expect("free");
         both.release().expect("held");
 
         let once = client.once("job", LONG).begin(()).expect("answered");
-        once.expect("not done").release().expect("held");
+        once.expect("not done").complete().expect("held");
         assert!(client.once("job", LONG).is_done().expect("answered"));
 
         check_turns(&client, std::slice::from_ref(&server), "app:");

@@ -145,7 +145,7 @@ fn node_that_rejected_writes_receives_the_completion_mark_later() {
     assert!(!job.is_done().expect("answered"), "connected");
     require_replicas("1");
     let guard = job.begin(()).expect("a majority").expect("not done");
-    assert_eq!(guard.release().expect("held"), Released::Released);
+    guard.complete().expect("held");
     require_replicas("0");
     let mark = Keys::new("", "report")
         .expect("valid")

@@ -64,7 +64,7 @@ fn lock_is_handed_to_another_process_on_every_kind_of_server() {
         // Deliver the ticket again, both while the job runs and after it is done.
         assert_rejected(ours.adopt(&ticket), "already adopted this ticket");
         adopted.extend().expect("held");
-        assert_eq!(adopted.release().expect("held"), Released::Released);
+        adopted.complete().expect("held");
         assert_rejected(ours.adopt(&ticket), "cannot be adopted again");
         assert_nothing_held(&servers);
     }
@@ -104,7 +104,7 @@ async fn four_deliveries_of_a_hundred_tickets_have_one_adopter_each() {
         }
         assert_eq!(adopted.len(), 1, "adopters of ticket {number}");
         assert!(adopted[0].is_held() && adopted[0].fencing_token() > guard.fencing_token());
-        adopted[0].release().await.expect("held");
+        adopted[0].complete().await.expect("held");
     }
     let left: usize = servers.iter().map(|server| locks(server).len()).sum();
     println!(

@@ -175,7 +175,7 @@ fn check_on_nodes(urls: &[String], ttl: Duration) {
                 .adopt(&ticket)
                 .unwrap_or_else(|error| panic!("{what}: {error}"));
             adopted
-                .release()
+                .complete()
                 .unwrap_or_else(|error| panic!("{what}: {error}"));
         }
     });

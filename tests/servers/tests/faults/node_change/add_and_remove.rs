@@ -243,14 +243,17 @@ fn job_can_be_published_again_after_a_worker_with_the_old_node_list_used_its_tic
     // A queued ticket is a duplicate, even if only the first server has it.
     let queued = publish(&old).expect("free");
     assert!(publish(&new).is_none());
-    new.adopt(&queued).expect("queued").release().expect("held");
+    new.adopt(&queued)
+        .expect("queued")
+        .complete()
+        .expect("held");
 
     for completes in [true, false] {
         let ticket = publish(&new).expect("not a duplicate");
         let worker = old.adopt(&ticket).expect("queued");
         assert!(publish(&new).is_none(), "the job is running");
         match completes {
-            true => drop(worker.release().expect("held")),
+            true => worker.complete().expect("held"),
             false => {
                 worker.abandon();
                 eventually(LONG, "the release", || {
@@ -259,7 +262,10 @@ fn job_can_be_published_again_after_a_worker_with_the_old_node_list_used_its_tic
             }
         }
         let ticket = publish(&new).expect("not a duplicate");
-        old.adopt(&ticket).expect("queued").release().expect("held");
+        old.adopt(&ticket)
+            .expect("queued")
+            .complete()
+            .expect("held");
     }
 }
 

@@ -31,7 +31,7 @@ fn servers_see_only_conditional_commands_and_no_token_twice() {
                         client
                             .adopt(&ticket)
                             .expect("the only adopter")
-                            .release()
+                            .complete()
                             .expect("held");
                     } else {
                         guard.release().expect("held");
