@@ -172,8 +172,9 @@ test('a function that only records statements is accepted', async (t) => {
     await guard.fence((sql) => Promise.resolve(void statements.push(sql)), { dialect })
     guard.fenceSync((sql) => void statements.push(sql), { dialect })
   }
+  // Only MySQL's snapshot check reads, and it returns no rows.
   assert.deepEqual(
-    statements.filter((sql) => /^(SELECT|BEGIN)/.test(sql)),
+    statements.filter((sql) => /^(SELECT|BEGIN)/.test(sql) && !sql.includes('INTO @quorlock')),
     [],
   )
   assert.equal(warn.mock.callCount(), 0)
