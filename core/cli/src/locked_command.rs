@@ -20,6 +20,9 @@ use crate::os::signals::Signal;
 use crate::output;
 use crate::timestamp;
 
+/// The command is killed this long before the lease's deadline, so that the kill takes effect in time.
+pub(crate) const KILL_MARGIN: Duration = Duration::from_millis(100);
+
 /// Builds the command from `argv`, with the lock's name, the fencing token and the firing's time in its environment.
 pub(crate) fn prepare(
     guard: &Guard,
@@ -96,34 +99,42 @@ impl Outcome {
 pub(crate) struct HeldLock<'a> {
     pub(crate) guard: &'a Guard,
     pub(crate) arguments: &'a Run,
-    /// The time at which `--hold-max` is reached.
-    held_until: Instant,
+    /// How long before the lease's deadline the command is terminated. If zero, the command can outlive the lock.
+    pub(crate) end_before: Duration,
+    /// The time at which `--hold-max` is reached, if `--end-before` applies to that limit.
+    held_until: Option<Instant>,
 }
 
 impl<'a> HeldLock<'a> {
-    /// Wraps a lock that was just acquired. `--hold-max` counts from now.
-    pub(crate) fn new(guard: &'a Guard, arguments: &'a Run) -> HeldLock<'a> {
+    /// Wraps a lock that was just acquired. `--hold-max` counts from now. `grace` is the maximum time for which the
+    /// command can run after it was asked to terminate.
+    pub(crate) fn new(guard: &'a Guard, arguments: &'a Run, grace: Duration) -> HeldLock<'a> {
+        // The lock lasts for a while after `--hold-max`, so the command gets all of that time by default.
+        let hold_max = arguments.end_before.and(arguments.hold_max);
         HeldLock {
             guard,
             arguments,
-            held_until: Instant::now() + arguments.hold_max,
+            end_before: (arguments.end_before)
+                .unwrap_or_else(|| default_end_before(arguments.ttl(), grace)),
+            held_until: hold_max.map(|limit| Instant::now() + limit),
         }
     }
 
     /// Returns the time at which to terminate the command for `--end-before`, unless the lock is renewed first.
     /// Returns `None` if the option is off or the lock has already expired.
     pub(crate) fn early_termination_at(&self, now: Instant) -> Option<Instant> {
-        let margin = self.arguments.end_before;
         let remaining = self.remaining(now);
         // If the lock has expired, `Guard::lost` is about to report that.
-        let applies = !margin.is_zero() && !remaining.is_zero();
-        applies.then(|| now + remaining.saturating_sub(margin))
+        let applies = !self.end_before.is_zero() && !remaining.is_zero();
+        applies.then(|| now + remaining.saturating_sub(self.end_before))
     }
 
-    /// Returns the time until the lock expires or reaches `--hold-max`, whichever is sooner.
+    /// Returns the time until the lock expires or reaches `held_until`, whichever is sooner.
     fn remaining(&self, now: Instant) -> Duration {
-        let until_hold_max = self.held_until.saturating_duration_since(now);
-        until_hold_max.min(self.guard.remaining())
+        let until_hold_max = self.held_until.map(|at| at.saturating_duration_since(now));
+        until_hold_max
+            .unwrap_or(Duration::MAX)
+            .min(self.guard.remaining())
     }
 
     /// Explains why `--end-before` terminates the command. The result continues the phrase `the lock on "KEY"`.
@@ -186,4 +197,26 @@ impl<'a> HeldLock<'a> {
 /// Returns true if releasing the lock records its job as completed, which applies to `--ticket` and `--once`.
 pub(crate) fn release_marks_completion(arguments: &Run) -> bool {
     arguments.lock.ticket.is_some() || arguments.once.is_some()
+}
+
+/// Returns the default of `--end-before`. A renewal is due while two thirds of the TTL are left, so a fifth still lets
+/// the command survive an outage of a third of the TTL. More time than `grace` would be of no use to the command.
+fn default_end_before(ttl: Duration, grace: Duration) -> Duration {
+    (ttl / 5).min(grace.saturating_add(KILL_MARGIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_is_terminated_no_earlier_than_its_grace_period_needs() {
+        let millis = |ttl, grace| {
+            default_end_before(Duration::from_secs(ttl), Duration::from_secs(grace)).as_millis()
+        };
+        assert_eq!(
+            [millis(10, 5), millis(3600, 5), millis(10, 0)],
+            [2000, 5100, 100]
+        );
+    }
 }

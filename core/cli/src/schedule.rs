@@ -81,7 +81,10 @@ pub(crate) async fn unfinished(
 
 /// Returns the options for beginning a firing. A schedule does not use the client's `wait` and `hold_max`.
 pub(crate) fn options(arguments: &Run) -> AcquireOptions {
-    let options = AcquireOptions::new().hold_max(arguments.hold_max);
+    let options = match arguments.hold_max {
+        Some(maximum) => AcquireOptions::new().hold_max(maximum),
+        None => AcquireOptions::new(),
+    };
     match arguments.lock.wait {
         Some(wait) => options.wait(wait),
         None => options,
@@ -202,7 +205,8 @@ pub(crate) fn has_timed_out(
     was_terminated
         && match guard.loss() {
             Some(loss) => loss == Loss::HoldLimit,
-            None => held_for + arguments.end_before >= arguments.hold_max,
+            None => (arguments.end_before.zip(arguments.hold_max))
+                .is_some_and(|(end_before, hold_max)| held_for + end_before >= hold_max),
         }
 }
 

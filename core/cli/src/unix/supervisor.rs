@@ -3,8 +3,8 @@
 //! The command runs in a separate process group. One event loop does the following:
 //!
 //! * It forwards the signals that quorlock receives to that group.
-//! * If the lock is lost or `--end-before` is reached, it sends SIGTERM, and SIGKILL after `--kill-after`. The exit
-//!   code is then 80, regardless of the command's code.
+//! * If the lock is lost or about to expire, it sends SIGTERM. SIGKILL follows after `--kill-after`, or just before the
+//!   lease's deadline if that is sooner. The exit code is then 80, regardless of the command's code.
 //! * It implements job control: Ctrl+Z stops both the command and quorlock, and `fg` resumes both.
 //!
 //! A stopped quorlock cannot renew the lock. A stopped command is therefore resumed only if the lock is still held, or
@@ -15,6 +15,7 @@
 //! sent to every process of the service, which must not be forwarded a second time.
 
 use std::process::Command;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use nix::unistd::Pid;
@@ -24,12 +25,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::arguments::Run;
 use crate::exit;
 use crate::failure::Failure;
-use crate::locked_command::{HeldLock, Outcome};
+use crate::locked_command::{HeldLock, KILL_MARGIN, Outcome};
 use crate::os::child::{Change, Child, GROUP_POLL_INTERVAL, Survivors, exit_code_for};
 use crate::os::signal_forwarder::SignalForwarder;
 use crate::os::signals::{Signal, Signals, requests_termination};
 use crate::os::terminal::Terminal;
 use crate::os::watchdog::{Watchdog, shares_our_cgroups};
+use crate::output;
 
 /// The explanation for `EPERM` when signalling the command.
 const PERMISSION_DENIED: &str =
@@ -44,9 +46,6 @@ const NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// The delay before SIGCONT is repeated, for processes that were still handling the stop signal the first time.
 const RESUME_REPEAT_DELAY: Duration = Duration::from_millis(100);
 
-/// With `--end-before`, SIGKILL is sent this long before the lease's deadline, so that it takes effect in time.
-const KILL_MARGIN: Duration = Duration::from_millis(100);
-
 /// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn supervise(
     command: Command,
@@ -55,7 +54,7 @@ pub(crate) async fn supervise(
     signals: &mut Signals,
 ) -> Result<Outcome, Failure> {
     signals.listen_for_job_control().map_err(Failure::system)?;
-    let lock = HeldLock::new(guard, arguments);
+    let lock = HeldLock::new(guard, arguments, arguments.kill_after);
     let mut terminal = Terminal::open();
     // Start the watchdog first, so that a broadcast signal that reaches the command also reaches the watchdog.
     let watchdog = Watchdog::start();
@@ -74,8 +73,12 @@ pub(crate) async fn supervise(
         termination: Termination::NotStarted,
         stop_check_at: None,
         resume_again_at: None,
+        notice: None,
     };
-    supervisor.run(signals).await
+    let outcome = supervisor.run(signals).await;
+    supervisor.finish_notice();
+    // Dropping the supervisor stops the watchdog, so that it does not kill the command's background processes.
+    outcome
 }
 
 /// The progress of terminating the command because its lock is lost or about to expire.
@@ -108,6 +111,8 @@ struct Supervisor<'a> {
     stop_check_at: Option<Instant>,
     /// The time at which to send SIGCONT again.
     resume_again_at: Option<Instant>,
+    /// The thread that prints why the command is terminated.
+    notice: Option<JoinHandle<()>>,
 }
 
 impl Supervisor<'_> {
@@ -147,8 +152,6 @@ impl Supervisor<'_> {
         if self.termination_requested {
             self.wait_for_group(signals).await;
         }
-        // Stop the watchdog, so that it does not kill the command's background processes when quorlock exits.
-        self.watchdog = None;
         self.terminal.reclaim();
         let limit = match self.termination {
             Termination::NotStarted => {
@@ -200,13 +203,13 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Returns when the grace period ends. With `--end-before`, that is before the lease's deadline, even if the lock
-    /// was lost earlier, for example by a break.
+    /// Returns when the grace period ends. Unless `--end-before` is 0, that is before the lease's deadline, even if the
+    /// lock was lost earlier, for example by a break.
     fn kill_at(&self, now: Instant) -> Option<Instant> {
         let Termination::GracePeriod(at) = self.termination else {
             return None;
         };
-        let end_before = self.lock.arguments.end_before;
+        let end_before = self.lock.end_before;
         if end_before.is_zero() {
             return Some(at);
         }
@@ -375,24 +378,49 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Sends SIGTERM, prints the reason, and schedules SIGKILL.
+    /// Sends SIGTERM, prints the reason, and schedules SIGKILL. Sends only SIGKILL if the lease's deadline has passed.
     fn terminate(&mut self, reason: &str) {
-        let resource = self.lock.guard.resource();
-        if self.child.terminate() {
-            self.log(&format!(
-                "the lock on {resource:?} {reason}; terminating the command"
-            ));
+        let is_overdue =
+            !self.lock.end_before.is_zero() && self.lock.guard.time_to_deadline().is_zero();
+        let is_permitted = if is_overdue {
+            // The next holder may be running, so a suspended command must not be resumed.
+            self.termination = Termination::Killed;
+            self.child.signal(Signal::SIGKILL)
         } else {
-            self.log(&format!("the lock on {resource:?} {reason}; the command keeps running without the lock. Cannot \
-                               terminate the command: {PERMISSION_DENIED}"));
+            let kill_at = Instant::now() + self.lock.arguments.kill_after;
+            self.termination = Termination::GracePeriod(kill_at);
+            self.child.terminate()
+        };
+        let resource = self.lock.guard.resource();
+        let message = match is_permitted {
+            true => format!("the lock on {resource:?} {reason}; terminating the command"),
+            false => format!(
+                "the lock on {resource:?} {reason}; the command keeps running without the lock. Cannot terminate the \
+                 command: {PERMISSION_DENIED}"
+            ),
+        };
+        if !self.lock.arguments.lock.quiet {
+            // Standard error can be a full pipe, which must not delay SIGKILL.
+            let printing = thread::Builder::new().spawn(move || output::log(&message));
+            self.notice = printing.ok();
         }
-        self.termination =
-            Termination::GracePeriod(Instant::now() + self.lock.arguments.kill_after);
     }
 
     fn kill(&mut self) {
-        self.child.signal(Signal::SIGKILL);
+        let is_early =
+            matches!(self.termination, Termination::GracePeriod(at) if at > Instant::now());
         self.termination = Termination::Killed;
+        if self.child.signal(Signal::SIGKILL) && is_early {
+            self.finish_notice();
+            self.log("killed the command before --kill-after, because its lock expires. To allow more time, increase --ttl and --end-before");
+        }
+    }
+
+    /// Waits until the reason for the termination is printed.
+    fn finish_notice(&mut self) {
+        if let Some(thread) = self.notice.take() {
+            let _ = thread.join();
+        }
     }
 
     fn log(&self, message: &str) {

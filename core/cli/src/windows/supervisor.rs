@@ -1,6 +1,6 @@
 //! Supervises the command of `quorlock run` on Windows, from spawn to exit.
 //!
-//! The command and its descendants run in a job object. If the lock is lost or `--end-before` is reached, the job is
+//! The command and its descendants run in a job object. If the lock is lost or about to expire, the job is
 //! killed immediately. Windows has no equivalent of SIGTERM, so `--kill-after` has no effect.
 //!
 //! The console sends Ctrl+C directly to the command, so nothing is forwarded. quorlock only records the event, and then
@@ -33,7 +33,7 @@ pub(crate) async fn supervise(
     arguments: &Run,
     signals: &mut Signals,
 ) -> Result<Outcome, Failure> {
-    let lock = HeldLock::new(guard, arguments);
+    let lock = HeldLock::new(guard, arguments, Duration::ZERO);
     let mut child = Child::start(command)?;
     let lost = guard.lost();
     tokio::pin!(lost);
@@ -72,11 +72,12 @@ pub(crate) async fn supervise(
             () = sleep(JOB_POLL_INTERVAL), if code.is_some() => {}
         }
     };
+    // Terminate first, because standard error can block.
+    child.job.terminate();
     let resource = guard.resource();
     lock.log(&format!(
         "the lock on {resource:?} {reason}; terminating the command"
     ));
-    child.job.terminate();
     // Wait before the lock is released, so that the next holder does not overlap with these processes.
     let _ = timeout(KILL_TIMEOUT, wait_until_empty(&child.job)).await;
     Ok(Outcome::from_code(exit::LOST))

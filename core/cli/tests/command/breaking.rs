@@ -182,18 +182,16 @@ fn the_documented_acl_rule_allows_ls_and_break() {
 
 /// The command outlasts the test unless it is killed at the lock's deadline.
 #[test]
-fn end_before_kills_the_command_of_a_broken_lock_by_its_deadline() {
-    let options = [
-        "run",
-        "break:deadline",
-        RENEWED_TTL,
-        "--end-before=100ms",
-        "--kill-after=1h",
-    ];
+fn the_command_of_a_broken_lock_is_killed_by_its_deadline() {
+    let options = ["run", "break:deadline", RENEWED_TTL, "--kill-after=1h"];
     let command = ["--", "sh", "-c", "trap '' TERM; echo in; exec sleep 600"];
     let holder = Running::start(&[&options[..], &command].concat());
     assert_eq!(holder.line(), "in");
     assert_eq!(break_lock("break:deadline", &[]).code, Some(0));
     let ended = holder.end();
     assert_eq!(ended.code, Some(80), "{ended:?}");
+    assert!(
+        ended.err.contains("increase --ttl and --end-before"),
+        "{ended:?}"
+    );
 }

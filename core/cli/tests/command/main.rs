@@ -2,6 +2,7 @@
 
 mod admitting;
 mod breaking;
+mod deadline;
 mod docs;
 mod docs_installation;
 mod empty_servers;

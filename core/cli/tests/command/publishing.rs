@@ -217,7 +217,7 @@ fn the_publisher_waits_for_slow_servers_to_confirm_the_job() {
 }
 
 #[test]
-fn a_key_with_application_data_causes_a_warning_but_another_librarys_lock_does_not() {
+fn a_key_with_application_data_is_an_error_but_another_librarys_lock_is_not() {
     let (key, token) = ("publishing:data", "0123456789abcdef0123456789abcdef");
     let cases: [(&[&str], bool); 4] = [
         (&["HSET", key, "total", "30"], true),
@@ -230,10 +230,12 @@ fn a_key_with_application_data_causes_a_warning_but_another_librarys_lock_does_n
             server.command(command);
         }
         for kind in KINDS {
-            let ran = publish(key, &[kind, "--quiet"], SEND);
-            let is_warned = ran.err.contains(key) && ran.err.contains("--key-prefix");
-            assert_eq!(is_warned, is_data, "{command:?}: {ran:?}");
-            assert_ends(ran, 77, "");
+            let ran = publish(key, &[kind, "--quiet", "--wait=500ms"], SEND);
+            let is_explained = ran.err.contains(key) && ran.err.contains("--key-prefix");
+            assert_eq!(is_explained, is_data, "{command:?}: {ran:?}");
+            // A run-once job waits for a lock that belongs to no job.
+            let if_locked = if kind.starts_with("--once") { 75 } else { 77 };
+            assert_ends(ran, if is_data { 2 } else { if_locked }, "");
         }
     }
 }
@@ -270,5 +272,22 @@ fn the_worker_waits_for_its_record_while_the_server_rejects_writes() {
             77,
             "",
         );
+    }
+}
+
+#[test]
+fn a_mutex_ticket_lasts_ten_minutes_by_default() {
+    published("publish:default", &[]);
+    assert!(has_ticket_ttl(servers(), "publish:default"));
+}
+
+#[test]
+fn a_run_once_name_with_a_missing_id_is_rejected() {
+    for subcommand in ["run", "publish"] {
+        for key in ["payment:", "payment:null"] {
+            let ran = run(&[subcommand, key, "--once=7d", "--", "echo", "ran"]);
+            assert!(ran.err.contains(&format!("KEY: is {key:?}")), "{ran:?}");
+            assert_ends(ran, 2, "");
+        }
     }
 }

@@ -104,14 +104,9 @@ fn a_command_that_is_killed_or_missing_has_not_run() {
 
 #[test]
 fn a_command_that_exceeds_hold_max_has_failed() {
-    let runs = ["--end-before=0", "--end-before=500ms"].map(|end_before| {
-        let key = &format!("timer:limit{end_before}");
-        let first = start(
-            key,
-            *DUE,
-            &[RENEWED_TTL, "--hold-max=4s", end_before],
-            ENDLESS,
-        );
+    let runs = ["--kill-after=5s", "--end-before=0", "--end-before=500ms"].map(|flag| {
+        let key = &format!("timer:limit{flag}");
+        let first = start(key, *DUE, &[RENEWED_TTL, "--hold-max=4s", flag], ENDLESS);
         assert_eq!(first.line(), "started");
         (first, start(key, *DUE, &[], "echo ran"))
     });

@@ -72,9 +72,9 @@ fn a_scheduled_resource_is_not_scheduled_twice() {
 
 #[test]
 fn a_ticket_expires_after_its_ttl() {
-    let dead = detach("tickets:dead", &["--ttl", "30s"]);
+    let dead = detach("tickets:dead", &[]);
     let long = detach("tickets:long", &["--ttl", "30s", "--ticket-ttl", "5m"]);
-    assert!((15_000..=30_000).contains(&remaining_ms("tickets:dead")));
+    assert!((500_000..=600_000).contains(&remaining_ms("tickets:dead")));
     assert!((200_000..=300_000).contains(&remaining_ms("tickets:long")));
     // Simulate the expiry.
     steal("tickets:dead");
