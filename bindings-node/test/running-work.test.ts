@@ -59,7 +59,7 @@ for (const [name, run] of Object.entries(RUNNERS)) {
   test(`close() signals the loss, and keeps the lock until the work ends: ${name}`, async (t) => {
     const [nodes, isHeld] = observed(t)
     const client = new Client(nodes, { ttlMs: 600_000 })
-    await using _idle = await client.mutex('idle').acquire()
+    await using _ = await client.mutex('idle').acquire()
     const work = new EventTarget()
     let signal: AbortSignal | undefined
     const running = run(client, async (guard) => {
@@ -106,9 +106,15 @@ test("a collected guard's lock stays until its client is closed", async (t) => {
 
 test('a term continues if the program keeps neither its election nor its client', async (t) => {
   const [nodes, isHeld] = observed(t)
-  await new Client(nodes).elect('a').waitUntilLeader().then(Boolean)
+  const client = await new Client(nodes)
+    .elect('a')
+    .waitUntilLeader()
+    .then((term) => new WeakRef(term.client))
   await collect()
   assert.ok(await isHeld())
+  // The client must remain, because it provides credentials and releases the lock at exit.
+  await client.deref()?.close()
+  assert.equal(await isHeld(), false)
 })
 
 test("a term's guard does not keep its election, which does not win again", async (t) => {

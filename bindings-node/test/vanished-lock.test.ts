@@ -104,7 +104,7 @@ test('a finished job logs the loss and completes', async (t) => {
   const once = client.once('a', 60_000)
   await addLocked(queue, once, 'pay', {})
   const job = await nextJob()
-  const processor = lockedProcessor(client, async () => {
+  const processor = lockedProcessor(client, async (_: Job<Data>) => {
     await redis.flushdb()
     return 'paid'
   })
