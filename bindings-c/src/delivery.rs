@@ -109,6 +109,7 @@ pub unsafe extern "C" fn quorlock_client_handle(
         else {
             return Ok(());
         };
+        guard.begin_blocking_work();
         let earlier_error = CallError::take_last();
         // SAFETY: the caller guarantees that `work` accepts `user_data`.
         let (entry, status) = lend_guard(guard, client, |guard| unsafe { work(guard, user_data) })?;

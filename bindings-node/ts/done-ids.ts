@@ -2,7 +2,7 @@
  * Distinguishes a repeat of a whole job from a repeat of one of its transactions.
  *
  * Only the name of a job's run-once lock identifies the whole job. After a repeat of any other `done` ID, the job may
- * have more work, so an uncaught `AlreadyDoneError` fails it. Python's `_done_ids.py` has the same rules.
+ * have more work, so an uncaught `AlreadyDoneError` fails it.
  */
 
 import { SharedMap } from './copies.js'

@@ -104,7 +104,7 @@ impl Guard {
 
     /// Returns this guard for a function that keeps the lock even if the client is closed.
     pub(super) fn for_work(&self) -> &Self {
-        self.inner.begin_work();
+        self.inner.begin_blocking_work();
         self
     }
 

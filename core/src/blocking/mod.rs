@@ -146,7 +146,7 @@ impl Client {
         let Some(guard) = guard.map(|guard| Guard::new(guard.lend())) else {
             return Ok(None);
         };
-        let result = work(&guard);
+        let result = work(guard.for_work());
         guard.end_job(result.is_ok())?;
         result.map(Some)
     }

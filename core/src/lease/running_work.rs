@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -26,6 +27,7 @@ impl Share {
     pub(super) fn set_work(&self, state: &mut State, is_work: bool) {
         let was_work = self.is_work.swap(is_work, Ordering::Relaxed);
         state.working_guards = state.working_guards + u32::from(is_work) - u32::from(was_work);
+        state.work_thread = state.work_thread.filter(|_| state.working_guards > 0);
         if was_work && self.lease.context.calls.check_open().is_err() {
             self.lease.changed.notify_waiters();
         }
@@ -96,6 +98,11 @@ impl Lease {
     pub(crate) fn has_running_work(&self) -> bool {
         let state = locked(&self.state);
         state.working_guards > 0 && !self.time_to_deadline_of(&state).is_zero()
+    }
+
+    /// Notes that the running function occupies the current thread, so that this thread must not wait for it.
+    pub(crate) fn block_this_thread(&self) {
+        locked(&self.state).work_thread = Some(thread::current().id());
     }
 
     /// Waits for the running work of a closed client, and then frees the lock if the work has not released it.
@@ -172,6 +179,15 @@ impl Lease {
 }
 
 impl LeaseContext {
+    /// Returns true if the caller is inside a blocking function that runs under one of these leases.
+    pub(crate) fn is_inside_work(&self) -> bool {
+        let is_here = |lease: &Arc<Lease>| {
+            let work_thread = locked(&lease.state).work_thread;
+            work_thread.is_some_and(|id| id == thread::current().id()) && lease.has_running_work()
+        };
+        self.leases.all().iter().any(is_here)
+    }
+
     /// Rejects new and waiting calls, and interrupts every lease that is not spared.
     pub(crate) fn interrupt(&self) {
         self.calls.close();

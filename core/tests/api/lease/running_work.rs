@@ -72,6 +72,21 @@ async fn close_reports_the_loss_and_keeps_the_lock_until_the_function_ends() {
     }
 }
 
+#[test]
+fn close_inside_the_function_does_not_wait_for_it() {
+    for (name, wrapper) in WRAPPERS {
+        let client = blocking::Client::from(client(&format!("inside-{name}")));
+        let (closed, result) = mpsc::channel();
+        thread::spawn(move || {
+            wrapper(&client, &mut |_| {
+                closed.send(client.close(HOUR)).expect("the test waits");
+            });
+        });
+        let is_finished = result.recv_timeout(HANG_TIMEOUT).expect(name);
+        assert!(!is_finished.expect("closes"), "{name}");
+    }
+}
+
 #[tokio::test]
 async fn closed_client_renews_the_lock_of_running_work_but_frees_it_at_exit() {
     let (closing, other) = (client("exit"), client("exit"));
