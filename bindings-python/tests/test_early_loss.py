@@ -14,7 +14,15 @@ import pytest
 import redis
 from dramatiq.brokers.stub import StubBroker
 from polling import wait_until
-from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldError, Ticket
+from quorlock import (
+    Client,
+    Guard,
+    InvalidArgumentError,
+    LeaseLostError,
+    LockTimeoutError,
+    NotHeldError,
+    Ticket,
+)
 from quorlock.compat.redis import Lock
 from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -113,13 +121,14 @@ def test_an_interrupted_firing_is_not_recorded(
     assert schedule.run(lambda *_: None, due)
 
 
-def test_releasing_a_lost_once_job_records_it(client: Client) -> None:
+def test_releasing_a_lost_once_job_does_not_record_it(client: Client) -> None:
     job = client.once("a", TTL)
     guard = job.begin()
     assert guard is not None
     client.simulate_loss("a")
-    guard.release()
-    assert job.is_done()
+    with pytest.raises(InvalidArgumentError, match="complete"):
+        guard.release()
+    assert not job.is_done()
 
 
 def is_consumed(client: Client, ticket: Ticket) -> bool:
@@ -132,12 +141,12 @@ def is_consumed(client: Client, ticket: Ticket) -> bool:
     return False
 
 
-def test_releasing_a_lost_ticket_consumes_it(client: Client) -> None:
+def test_releasing_a_lost_ticket_does_not_consume_it(client: Client) -> None:
     ticket = client.mutex("a").acquire().detach()
     guard = client.adopt(ticket)
     client.simulate_loss("a")
     guard.release()
-    assert is_consumed(client, ticket)
+    assert not is_consumed(client, ticket)
 
 
 @pytest.mark.parametrize("releases_first", [True, False])
@@ -158,7 +167,8 @@ def test_one_guard_decides_whether_a_lost_job_is_done(
     elif loss == "simulated":
         client.simulate_loss("a")
     assert guard.lost.wait(30)
-    for end in (guard.release, inner.abandon) if releases_first else (guard.abandon, inner.release):
+    # A queue adapter that cannot fail a returned job calls `_finish` even after a loss.
+    for end in (guard._finish, inner.abandon) if releases_first else (guard.abandon, inner._finish):
         end()
     first_decides = loss == "hold_limit"
     assert job.is_done() == (releases_first == first_decides)
@@ -175,7 +185,7 @@ def test_work_kept_after_a_loss_does_not_decide_whether_the_job_is_done(
     with pytest.raises(LeaseLostError):
         guard.keep_until(future)
     if is_released:
-        guard.release()
+        guard._finish()
         future.cancel()
     else:
         guard.abandon()

@@ -55,21 +55,12 @@ def test_database_rejects_a_holder_that_is_paused_inside_the_call(client, db):
     assert names(db, "quorlock_done") == []
 
 
-@pytest.mark.parametrize("snapshot", ["warn", "off", None])
-def test_only_warn_compares_the_mysql_snapshot_in_a_second_fence(client, snapshot):
-    def compares(guard):
-        statements = []
+@pytest.mark.parametrize("snapshot", ["strict", "off", None])
+def test_mysql_snapshot_is_compared_unless_the_check_is_off(client, snapshot):
+    statements = []
+    with client.mutex("a") as guard:
         guard.fence(statements.append, dialect="mysql", snapshot=snapshot)
-        return any("FOR UPDATE" in statement for statement in statements)
-
-    with client.mutex("a") as first, client.mutex("b") as second:
-        assert [compares(first), compares(first), compares(second)] == [
-            False,
-            False,
-            snapshot == "warn",
-        ]
-    with client.mutex("c") as later:
-        assert not compares(later)
+    assert any("FOR UPDATE" in statement for statement in statements) == (snapshot != "off")
 
 
 def test_one_holder_and_later_holders_are_accepted(client, db):
@@ -113,7 +104,7 @@ def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(cl
         ({"dialect": None}, "fence.dialect"),
         ({"dialect": "sqlite", "done": ""}, "fence.done"),
         ({"dialect": "sqlite", "done": "a", "unless_done": "b"}, "fence.unless_done"),
-        ({"dialect": "sqlite", "snapshot": "on"}, "fence.snapshot"),
+        ({"dialect": "sqlite", "snapshot": "warn"}, "fence.snapshot"),
         ({"dialect": "sqlite", "done": 42}, "fence.done"),
         ({"dialect": "sqlite", "done": "x" * 1025}, "fence.done"),
     ],
@@ -184,25 +175,12 @@ def test_async_guard_awaits_each_statement(async_client, db):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(
-    ("job", "warnings"),
-    [
-        ("debit:None", 1),
-        ("Order object (None)", 1),
-        ("charge:42:None", 1),
-        ("a:b:None", 1),
-        ("debit:", 1),
-        ("invoice-ACME-None", 1),
-        ("city:Nonesuch", 0),
-    ],
-)
-def test_doubtful_id_commits_and_its_repeat_warns(client, db, caplog, job, warnings):
-    with client.mutex("a") as guard:
-        with db:
-            guard.fence(db.execute, dialect="sqlite", done=job)
-        with pytest.raises(AlreadyDoneError), db:
-            guard.fence(db.execute, dialect="sqlite", done=job)
-    assert sum("missing value" in line for line in caplog.messages) == warnings
+@pytest.mark.parametrize("job", ["debit:None", "Order object (None)", "charge:42:None", "debit:"])
+@pytest.mark.parametrize("option", ["done", "unless_done"])
+def test_id_with_a_missing_value_is_rejected(client, db, job, option):
+    with client.mutex("a") as guard, db, pytest.raises(InvalidArgumentError, match="one job"):
+        guard.fence(db.execute, dialect="sqlite", **{option: job})
+    assert names(db, "quorlock_done") == []
 
 
 def test_function_that_rolls_back_after_an_error_keeps_its_transaction(client, db):
@@ -272,7 +250,8 @@ def test_function_that_only_records_statements_is_accepted(client, async_client,
     with client.mutex("a") as guard:
         guard.fence(statements.append, dialect=dialect, done="job")
     assert sum("quorlock_done" in sql for sql in statements) == 4
-    assert [sql for sql in statements if sql.startswith(("SELECT", "BEGIN"))] == []
+    # Only MySQL's snapshot check reads, and it returns no rows.
+    assert all("INTO @quorlock" in sql for sql in statements if sql.startswith(("SELECT", "BEGIN")))
     assert [line for line in caplog.messages if "fence" in line] == []
 
 
@@ -291,19 +270,6 @@ def test_coroutine_that_an_async_function_returns_is_awaited(async_client, db):
     assert len(names(db, "quorlock_done")) == 1
 
 
-def test_transaction_that_is_retried_inside_a_job_does_not_fail_its_duplicate(client, db):
-    def pay(guard, due):
-        for end in (db.rollback, db.commit):
-            guard.fence(db.execute, dialect="sqlite", done="pay:1")
-            end()
-
-    payment = client.schedule("payment")
-    payment.run_now(pay)
-    with pytest.raises(AlreadyDoneError):
-        payment.run(pay)
-    assert payment.last_run().outcome == "succeeded"
-
-
 def test_async_fence_is_still_a_coroutine_function_for_mocks():
     assert inspect.iscoroutinefunction(AsyncGuard.fence)
     guard = mock.create_autospec(AsyncGuard, instance=True)
@@ -313,24 +279,17 @@ def test_async_fence_is_still_a_coroutine_function_for_mocks():
         assert isinstance(patched, mock.AsyncMock)
 
 
-@pytest.mark.parametrize("has_declined_payment", [False, True])
-def test_duplicate_with_several_ids_succeeds_and_logs_an_error(
-    client, db, caplog, has_declined_payment
-):
+@pytest.mark.parametrize("job", ["pay:1", "payroll"])
+def test_repeated_id_fails_the_run_of_a_schedule(client, db, job):
     def pay(guard, due):
-        if has_declined_payment:
-            guard.fence(db.execute, dialect="sqlite", done="card:1")
-            db.rollback()
         with db:
-            for number in (1, 2):
-                guard.fence(db.execute, dialect="sqlite", done=f"pay:{number}")
+            guard.fence(db.execute, dialect="sqlite", done=job)
 
     payroll = client.schedule("payroll")
     payroll.run_now(pay)
     with pytest.raises(AlreadyDoneError):
-        payroll.run(pay)
-    assert (payroll.last_run().outcome, len(names(db, "quorlock_done"))) == ("succeeded", 2)
-    assert [each.levelname for each in caplog.records if "already done" in each.message] == ["ERROR"]
+        payroll.run_now(pay)
+    assert payroll.last_run().outcome == "failed"
 
 
 def test_guide_has_the_current_schema():

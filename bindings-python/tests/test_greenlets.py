@@ -67,7 +67,7 @@ import quorlock._bulk._blocking
 quorlock._bulk._blocking._STALL_SECONDS = 0.01
 sent = []
 send = lambda _, name: until(lambda: sent) if name == "b" else sent.append(name)
-results = client.publish_many([(client.mutex(name), name) for name in "bc"], send)
+results = client.publish_many([(client.mutex(name), name) for name in "bc"], send, threads=2)
 assert [result.status for result in results] == ["published"] * 2, results
 
 # A loss is told, and can be waited for.

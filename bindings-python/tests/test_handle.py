@@ -24,6 +24,7 @@ from quorlock import (
     Guard,
     InvalidArgumentError,
     LeaseLostError,
+    PublishError,
     Ticket,
 )
 from quorlock._operations import _sending
@@ -239,9 +240,9 @@ def test_a_cancelled_job_is_not_done(client: Client, async_client: AsyncClient, 
     assert client.handle(ticket, lambda _: "paid") == "paid"
 
 
-@pytest.mark.parametrize(("done", "errors"), [("job", 0), ("other", 1)])
-def test_already_done_completes_the_job(
-    client: Client, ticket: str, caplog: pytest.LogCaptureFixture, done: str, errors: int
+@pytest.mark.parametrize("done", ["job", "other"])
+def test_already_done_completes_the_job_only_for_its_name(
+    client: Client, ticket: str, done: str
 ) -> None:
     schema = subprocess.check_output(
         [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"], text=True
@@ -256,9 +257,9 @@ def test_already_done_completes_the_job(
 
     with contextlib.closing(sqlite3.connect(":memory:")) as database:
         database.executescript(schema)
-        client.handle(ticket, work)
-    assert client.once("job", 60).is_done()
-    assert caplog.text.count("skipped job 'job'") == errors
+        with contextlib.nullcontext() if done == "job" else pytest.raises(AlreadyDoneError):
+            client.handle(ticket, work)
+    assert client.once("job", 60).is_done() == (done == "job")
 
 
 def test_work_can_pass_its_lock_to_a_retry(client: Client, ticket: str) -> None:
@@ -290,8 +291,8 @@ def test_publish_rejects_a_send_that_has_not_run(
         once.publish(function)
     with pytest.raises(InvalidArgumentError, match="has not run"):
         asyncio.run(async_client.once("job", 60).publish(function))
-    (row,) = client.publish_many([(once, 1)], lambda ticket, _: function(ticket))
-    assert row.status == "failed"
+    with pytest.raises(PublishError, match="has not run"):
+        client.publish_many([(once, 1)], lambda ticket, _: function(ticket))
     assert once.publish(lambda _: [MagicMock(), coroutine, zip([1], [2], strict=True), Future[None]()])
 
 

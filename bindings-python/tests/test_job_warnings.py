@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from polling import wait_until
-from quorlock import Client, LockContendedError, Ticket
+from quorlock import Client, ConfigError, LockContendedError, PublishError, Ticket
 from servers import Servers
 
 if TYPE_CHECKING:
@@ -92,16 +92,12 @@ def test_an_unconfirmed_record_is_logged(server: Server, caplog: pytest.LogCaptu
 
 
 @pytest.mark.parametrize("data", [("SET", "row", "{}", "EX", "3600"), ("HSET", "row", "total", "30")])
-def test_a_bulk_call_warns_once_about_a_key_with_data(
-    server: Server, caplog: pytest.LogCaptureFixture, data: tuple[str, ...]
-) -> None:
+def test_a_bulk_call_fails_the_row_whose_key_has_data(server: Server, data: tuple[str, ...]) -> None:
     server.command(*data)
-    with Client(server.url, connect_timeout=30) as client:
-        for _ in range(2):
-            [result] = client.publish_many([(client.once("row", 60), 1)], lambda *_: None)
-            assert result.status == "held"
-    [message] = logged(caplog, "key_prefix")
-    assert '"row"' in message
+    with Client(server.url, connect_timeout=30) as client, pytest.raises(PublishError) as raised:
+        client.publish_many([(client.once(name, 60), 1) for name in ("row", "next")], lambda *_: None)
+    assert [result.status for result in raised.value.results] == ["failed", "published"]
+    assert isinstance(raised.value.__cause__, ConfigError)
 
 
 def test_an_expired_job_warns_once_if_a_newer_queued_job_has_its_lock(
@@ -114,7 +110,7 @@ def test_an_expired_job_warns_once_if_a_newer_queued_job_has_its_lock(
 
     mutex = client.mutex("job")
     with Client(memory, ttl=3) as publisher:
-        expired = publisher.mutex("job").publish(Ticket.encode)
+        expired = publisher.mutex("job").publish(Ticket.encode, ticket_ttl=3)
     with mutex.using(wait=30):
         deliver()
     assert "newer queued job" not in caplog.text

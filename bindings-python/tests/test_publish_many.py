@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import pickle
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
@@ -17,10 +18,10 @@ from quorlock import (
     ClientClosedError,
     InvalidArgumentError,
     LockTimeoutError,
+    PublishError,
     PublishResult,
     Ticket,
 )
-from quorlock._arguments import _mistakes
 from quorlock._bulk import _blocking, _rows
 
 if TYPE_CHECKING:
@@ -75,16 +76,14 @@ def test_a_lock_that_expires_behind_a_slow_send_is_acquired_again() -> None:
 
     with Client("memory://", ttl=1) as client:
         jobs = [(client.once(f"job:{number}", 60), number) for number in range(130)]
-        results = client.publish_many(jobs, send, threads=1)
+        results = client.publish_many(jobs, send)
         # Only the rows that were acquired before the slow send need a second attempt.
         assert client.stats().acquired <= 130 + 30
     assert [result.value for result in results[101:]] == [True] * 29
 
 
-def test_each_row_gets_its_status_in_order(
-    publisher: Any, client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    error = OSError("the broker is down")
+def test_each_row_gets_its_status_in_order(publisher: Any, client: Client) -> None:
+    error = OSError("redis://:secret@broker is down")
 
     def send(ticket: Ticket, data: str) -> float:
         if data.startswith("broken"):
@@ -96,9 +95,10 @@ def test_each_row_gets_its_status_in_order(
         pass
     names = ["broken", "queued", "new", "done", "new", "broken too"]
     jobs = [(publisher.once(name, 60), name) for name in names]
-    results = run(publisher.publish_many(jobs, send, ticket_ttl=500, delay=100))
+    with pytest.raises(PublishError, match=r"^2 of 6 jobs .* 'broken': OSError$") as raised:
+        run(publisher.publish_many(jobs, send, ticket_ttl=500, delay=100))
 
-    assert results == [
+    assert raised.value.results == [
         PublishResult("broken", "failed", None, error),
         PublishResult("queued", "held"),
         PublishResult("new", "published", 600),
@@ -108,15 +108,29 @@ def test_each_row_gets_its_status_in_order(
     ]
     assert held(client) == ["new", "queued"]
     assert 500 < (client.inspect("new").nodes[0].remaining or 0) <= 600
-    (warning,) = caplog.messages
-    assert "2 of 6 jobs" in warning
-    assert "'broken': OSError: the broker is down" in warning
+    assert raised.value.__cause__ is error
+    assert "secret" not in repr(raised.value)
+
+
+def test_the_error_can_be_pickled_whatever_its_results_contain(client: Client) -> None:
+    def send(_: Ticket, number: int) -> object:
+        if number > 1:
+            raise OSError(threading.Lock() if number == 2 else "down")
+        return number or threading.Lock()
+
+    with pytest.raises(PublishError) as raised:
+        client.publish_many(rows(client, range(4)), send)
+    results = pickle.loads(pickle.dumps(raised.value)).results
+    assert [result.value for result in results] == [None, 1, None, None]
+    assert [type(result.error) for result in results[2:]] == [RuntimeError, OSError]
 
 
 def test_an_invalid_row_fails_alone(publisher: Any, memory: list[str]) -> None:
     foreign = type(publisher)(memory).mutex("a")
     invalid = [None, ("a", 1), (publisher.mutex("a"),), (foreign, 1), (publisher.once("b", 0), 1)]
-    *failed, last = run(publisher.publish_many([*invalid, *rows(publisher, [1])], echo))
+    with pytest.raises(PublishError) as raised:
+        run(publisher.publish_many([*invalid, *rows(publisher, [1])], echo))
+    *failed, last = raised.value.results
 
     assert [type(result.error) for result in failed] == [InvalidArgumentError] * len(invalid)
     assert [result.name for result in failed] == [None, None, None, None, "b"]
@@ -199,7 +213,7 @@ def test_schedulers_with_opposite_orders_send_each_job_once(memory: list[str]) -
             sent.append(number)
 
         with Client(memory) as client:
-            return statuses(client.publish_many(rows(client, numbers), send, threads=1))
+            return statuses(client.publish_many(rows(client, numbers), send))
 
     with ThreadPoolExecutor(2) as pool:
         first, second = pool.map(schedule, [range(200), range(199, -1, -1)])
@@ -221,7 +235,8 @@ def test_extra_threads_continue_while_sends_hang(memory: list[str]) -> None:
             last_sent.set()
         return tenant.get(), threading.current_thread()
 
-    values: list[Any] = [result.value for result in client.publish_many(rows(client, range(100)), send)]
+    results = client.publish_many(rows(client, range(100)), send, threads=8)
+    values: list[Any] = [result.value for result in results]
     tenants, threads = zip(*values, strict=True)
     assert set(tenants) == {"acme"}
     assert threads[0] is threading.current_thread()
@@ -248,39 +263,18 @@ def test_only_the_callers_thread_reads_an_iterator(
             threading.Event().wait(0.05)
         second_sent.set()
 
-    assert statuses(client.publish_many(jobs(), send)) == ["published"] * 6
+    assert statuses(client.publish_many(jobs(), send, threads=8)) == ["published"] * 6
     assert readers == {threading.get_ident()}
 
 
 @pytest.mark.usefixtures("quick_stall")
-def test_one_thread_starts_no_extra_thread(client: Client) -> None:
+def test_the_default_starts_no_extra_thread(client: Client) -> None:
     results = client.publish_many(
-        rows(client, range(2)), lambda *_: [thread.name for thread in threading.enumerate()], threads=1
+        rows(client, range(2)), lambda *_: [thread.name for thread in threading.enumerate()]
     )
     assert not any("quorlock-publish" in (result.value or ()) for result in results)
     with pytest.raises(InvalidArgumentError, match="threads"):
         client.publish_many([], echo, threads=0)
-
-
-@pytest.mark.filterwarnings("error")
-@pytest.mark.parametrize(("options", "count"), [({}, 1), ({"threads": 8}, 0)])
-def test_the_first_send_from_an_extra_thread_warns_only_by_default(
-    options: dict[str, Any],
-    count: int,
-    client: Client,
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    monkeypatch.setattr(_mistakes, "_logged", set())
-    client.publish_many(rows(client, [0, 1]), echo, **options)
-    assert not caplog.messages
-
-    monkeypatch.setattr(_blocking, "_STALL_SECONDS", 0.01)
-    both = threading.Barrier(2, timeout=PATIENCE)
-    for numbers in ([2, 3], [4, 5]):
-        results = client.publish_many(rows(client, numbers), lambda *_: both.wait(), **options)
-        assert statuses(results) == ["published"] * 2
-    assert caplog.text.count("Pass threads=1") == count
 
 
 @pytest.mark.long("each send must finish within a quarter of a TTL of 2 s")
@@ -293,7 +287,7 @@ def test_locks_that_were_acquired_ahead_are_renewed_if_the_sends_slow_down(memor
     sent, slow = list[None](), list[bool]()
     with Client(memory, ttl=2) as client:
         jobs = [(client.once(f"job:{number}", 60), number) for number in range(300)]
-        assert statuses(client.publish_many(jobs, send, threads=1)) == ["published"] * 300
+        assert statuses(client.publish_many(jobs, send)) == ["published"] * 300
         assert len(slow) > 30
         assert client.stats().acquired == 300
 
@@ -330,7 +324,9 @@ def test_a_hanging_asynchronous_send_fails_its_row_and_continues(memory: list[st
                 await reconnected.wait()
                 sent.set()
 
-        results = await client.publish_many(rows(client, range(3)), send)
+        with pytest.raises(PublishError) as raised:
+            await client.publish_many(rows(client, range(3)), send)
+        results = raised.value.results
         assert statuses(results) == ["failed", "published", "published"]
         assert isinstance(results[0].error, LockTimeoutError)
         reconnected.set()

@@ -213,7 +213,7 @@ def test_returned_task_that_fails_counts_as_a_run(async_client: AsyncClient, due
 
 
 def test_run_under_its_own_mutex_is_rejected(client: Client) -> None:
-    job = client.scheduled("report", wait=5)(lambda: "ran")
+    job = client.scheduled("report", window=60, wait=5)(lambda: "ran")
     with pytest.raises(InvalidArgumentError, match="deadlock"):
         client.locked("report")(job)()
     with client.mutex("report"), pytest.raises(InvalidArgumentError, match="deadlock"):
@@ -222,7 +222,7 @@ def test_run_under_its_own_mutex_is_rejected(client: Client) -> None:
 
 
 def test_async_run_under_its_own_mutex_is_rejected(async_client: AsyncClient) -> None:
-    @async_client.scheduled("report", wait=5)
+    @async_client.scheduled("report", window=60, wait=5)
     async def job() -> str:
         return "ran"
 
@@ -275,7 +275,7 @@ def test_skipped_local_time_is_the_firing_of_the_same_instant(client: Client) ->
 
 
 def test_async_firing_runs_once(async_client: AsyncClient, due: datetime) -> None:
-    @async_client.scheduled("decorated")
+    @async_client.scheduled("decorated", window=60)
     async def report(region: str) -> tuple[str, bool]:
         await asyncio.sleep(0)
         return region, AsyncGuard.current().due is not None
@@ -443,3 +443,17 @@ def test_template_that_cannot_be_filled_is_rejected(client: Client) -> None:
         client.scheduled("{region}:{day}")(report)
     with pytest.raises(InvalidArgumentError, match=r"^region: is None"):
         client.scheduled("report:{region}")(report)()
+
+
+@pytest.mark.parametrize("name", ["report:{tenant}", "report:{tenantId}", "report:{}"])
+def test_placeholder_that_misses_its_parameter_is_rejected(name: str, client: Client) -> None:
+    with pytest.raises(InvalidArgumentError, match=r"^name: "):
+        client.scheduled(name, window=60)(lambda tenant_id: None)
+
+
+def test_template_is_filled_from_any_keyword_but_keeps_a_hash_tag(client: Client) -> None:
+    def report(**options: str) -> str:
+        return Guard.current().resource
+
+    assert client.scheduled("report:{tenant}", window=60)(report)(tenant="acme") == "report:acme"
+    assert client.scheduled("{billing}:report", window=60)(report)(tenant="acme") == "{billing}:report"

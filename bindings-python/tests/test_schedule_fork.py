@@ -16,7 +16,7 @@ client.health()
 if os.fork() == 0:
     os.closerange(3, 256)
     reused = [os.open(os.devnull, os.O_RDONLY) for _ in range(32)]
-    has_run = client.schedule("report").run(lambda guard, due: None)
+    has_run = client.schedule("report", window=60).run(lambda guard, due: None)
     print(has_run and all(os.path.samestat(os.fstat(each), os.stat(os.devnull)) for each in reused))
     sys.stdout.flush()
     os._exit(0)

@@ -60,7 +60,7 @@ ENDINGS: dict[str, tuple[Callable[[], object], str]] = {
     "inside click, 0": (lambda: throw(click.exceptions.Exit(0)), "succeeded"),
     "inside click, 2": (lambda: throw(click.exceptions.Exit(2)), "failed"),
     "django error": (lambda: FailingCommand().run_from_argv(["manage.py", "report"]), "failed"),
-    "already done": (lambda: throw(AlreadyDoneError("done")), "succeeded"),
+    "already done": (lambda: throw(AlreadyDoneError("done")), "failed"),
 }
 
 
@@ -183,7 +183,7 @@ def test_exit_from_a_gevent_signal_handler_is_an_interruption() -> None:
         gevent.signal_handler(signal.SIGTERM, sys.exit)
         for name, work in ("a", stopped), ("b", lambda *_: sys.exit()):
             try:
-                client.schedule(name).run(work)
+                client.schedule(name, window=60).run(work)
             except SystemExit:
                 print(client.schedule(name).last_run().outcome)
     """)

@@ -83,7 +83,7 @@ def test_outcome_of_a_returned_future(client: Client, ends: str, fails: bool) ->
             finish()
         elif ends == "after the release":
             guard.keep_until(future)
-            guard.release()
+            guard.complete()
         return future
 
     schedule = client.schedule("report")
@@ -121,8 +121,8 @@ def test_overlap_skip(client: Client) -> None:
     running: Future[None] = Future()
     client.schedule("report").run(lambda guard, due: running, FIRST)
     assert not client.schedule("report", overlap="skip").run(nothing, SECOND, wait=5)
-    assert client.scheduled("report:{n}", overlap="skip", wait=5)(lambda n: n)(1) == 1
-    assert client.scheduled("report", overlap="skip", wait=5)(lambda: "ran")() is None
+    assert client.scheduled("report:{n}", window=60, overlap="skip", wait=5)(lambda n: n)(1) == 1
+    assert client.scheduled("report", window=60, overlap="skip", wait=5)(lambda: "ran")() is None
     running.set_result(None)
     word: Any = "newest"
     with pytest.raises(InvalidArgumentError, match="latest"):
@@ -166,7 +166,7 @@ def test_resume_and_run_now_call_a_method_through_its_decorators(client: Client)
 
     class Reports:
         @client.locked("outer")
-        @client.scheduled("report:{region}")
+        @client.scheduled("report:{region}", window=60)
         def write(self, region: str) -> str:
             assert client.inspect("outer").state == "held"
             runs.append((region, Guard.current().due))
@@ -209,7 +209,7 @@ def test_decorated_function_can_be_referenced_by_name() -> None:
 def test_async_client(client: Client, async_client: AsyncClient) -> None:
     runs: list[datetime | None] = []
 
-    @async_client.scheduled("report:{region}", overlap="skip", wait=5)
+    @async_client.scheduled("report:{region}", window=60, overlap="skip", wait=5)
     async def report(region: str, result: Any = "ran") -> Any:
         runs.append(AsyncGuard.current().due)
         if isinstance(result, Exception):
@@ -238,9 +238,9 @@ def test_async_client(client: Client, async_client: AsyncClient) -> None:
 @pytest.mark.parametrize("year", [2020, 2040])
 @pytest.mark.parametrize("library", ["freezegun", "mock"])
 def test_fake_clock(client: Client, async_client: AsyncClient, library: str, year: int) -> None:
-    report = client.scheduled("report")(lambda: Guard.current().due)
+    report = client.scheduled("report", window=60)(lambda: Guard.current().due)
 
-    @async_client.scheduled("async")
+    @async_client.scheduled("async", window=60)
     async def async_report() -> datetime | None:
         return AsyncGuard.current().due
 
@@ -263,7 +263,7 @@ def test_job_can_return_a_future_that_does_not_report_its_outcome(client: Client
         def add_done_callback(self, callback: object) -> None:
             raise AssertionError("the future is done")
 
-    schedule = client.schedule("minimal-future")
+    schedule = client.schedule("minimal-future", window=60)
     assert schedule.run(lambda guard, due: Minimal())
     run = schedule.last_run()
     assert run is not None

@@ -22,8 +22,8 @@ import sys, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from quorlock import Client, Guard
 client = Client(["memory://"])
-job = client.scheduled("report")(lambda: print("ran"))
-second = client.scheduled("report")(lambda: print("ran"))
+job = client.scheduled("report", window=60)(lambda: print("ran"))
+second = client.scheduled("report", window=60)(lambda: print("ran"))
 """
 
 BUSY = BEFORE + 'guard = client.mutex("report").acquire()\n'
@@ -107,7 +107,7 @@ ThreadPoolExecutor().submit(at_exit)
 def test_running_job_finishes_at_exit() -> None:
     script = """
 started = threading.Event()
-@client.scheduled("long")
+@client.scheduled("long", window=60)
 def long_job():
     started.set()
     while not threading._SHUTTING_DOWN:
@@ -133,7 +133,9 @@ def test_stop_affects_only_calls_that_have_not_started(client: Client) -> None:
 
     assert client.schedule("report").run(work, NOW)
     assert client.schedule("report").is_done(NOW)
-    job: Callable[[], object] = client.scheduled("other")(lambda: pytest.fail("the job started"))
+    job: Callable[[], object] = client.scheduled("other", window=60)(
+        lambda: pytest.fail("the job started")
+    )
     assert job() is None
     assert client.resume(job) == 0
     with pytest.raises(ClientClosedError, match="stop_schedules"):
@@ -156,7 +158,7 @@ def test_stop_cancels_a_waiting_task(async_client: AsyncClient) -> None:
 
     async def main() -> None:
         async with async_client.mutex("report"):
-            standby = asyncio.create_task(async_client.schedule("report").run(work, wait=30))
+            standby = asyncio.create_task(async_client.schedule("report", window=60).run(work, wait=30))
             await asyncio.sleep(0)
             async_client.stop_schedules()
             assert await standby is False

@@ -92,7 +92,7 @@ def run_once(client: Client) -> None:
 
 
 WAITS: dict[str, Callable[[Client], object]] = {
-    "schedule": lambda client: client.schedule("waiting").run(lambda *_: None),
+    "schedule": lambda client: client.schedule("waiting", window=60).run(lambda *_: None),
     "election": elect,
     "mutex": lambda client: client.mutex("waiting").acquire(wait=60).release(),
     "semaphore": lambda client: client.semaphore("waiting", 2).acquire(wait=60).release(),

@@ -99,7 +99,7 @@ def test_blocks_and_decorators_raise(client: Client) -> None:
         with pytest.raises(LeaseLostError):
             decorator(lose)()
     with pytest.raises(LeaseLostError):
-        client.scheduled("a")(lose)()
+        client.scheduled("a", window=60)(lose)()
 
 
 def test_async_blocks_and_decorators_raise(async_client: AsyncClient) -> None:

@@ -122,7 +122,7 @@ def run_apscheduler() -> None:
 
     client = Client([URL], ttl=2)
 
-    @client.scheduled("report")
+    @client.scheduled("report", window=60)
     def report() -> None:
         records.rpush("firings", f"start {WORKER} {Guard.current().due}")
         while not records.exists("firing-may-end"):

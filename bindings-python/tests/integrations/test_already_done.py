@@ -1,9 +1,8 @@
-"""All four queues treat an `AlreadyDoneError` that leaves a job as success."""
+"""Each queue treats `AlreadyDoneError` as success only for the name of the job's run-once lock."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import sqlite3
 import subprocess
 import sys
@@ -19,12 +18,12 @@ from arq.worker import Worker, func
 from celery import Celery
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import Retries
-from quorlock import AlreadyDoneError, AsyncClient, AsyncGuard, Client, Guard, NotHeldError, Ticket
+from quorlock import AlreadyDoneError, AsyncClient, AsyncGuard, Client, Guard, Ticket
 from quorlock.integrations import arq, rq
 from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
-from rq import Queue, Retry
+from rq import Queue
 from servers import Servers
 
 if TYPE_CHECKING:
@@ -83,43 +82,44 @@ def celery_task(client: Client, body: Callable[[], Any], key: Any) -> Any:
     return app.task(pay, base=base, autoretry_for=(Exception,), shared=False)
 
 
-def in_celery(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
+def in_celery(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> bool:
     result = celery_task(Client(nodes), ledger.pay, key).apply(headers=ticket)
-    assert (result.state, result.result) == ("SUCCESS", None)
+    assert result.result is None or isinstance(result.result, AlreadyDoneError)
+    return bool(result.successful())
 
 
-def in_rq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
+def in_rq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> bool:
     client = Client(nodes)
     function = rq.locked_job(client, key=key_for(client, key))(ledger.pay)
     queue = Queue(connection=fakeredis.FakeRedis(), is_async=False)
     with mock.patch("rq.job.import_attribute", return_value=function):
-        job = queue.enqueue("jobs.pay", meta=ticket, retry=Retry(max=2))
-    assert (job.get_status(), job.return_value()) == ("finished", None)
+        job = queue.enqueue("jobs.pay", meta=ticket)
+    assert job.return_value() is None
+    return bool(job.get_status() == "finished")
 
 
-def in_arq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, Any]) -> None:
+def in_arq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, Any]) -> bool:
     client = AsyncClient(nodes)
 
     @arq.locked_job(client, key=key_for(client, key))
     async def pay(ctx: Any) -> str:
         return await ledger.pay_async()
 
-    async def main(url: str) -> None:
+    async def main(url: str) -> bool:
         pool: Any = ArqRedis.from_url(url)
-        job = await pool.enqueue_job("pay", **ticket)
+        await pool.enqueue_job("pay", **ticket)
         worker = Worker(
             [func(pay, name="pay")], redis_pool=pool, burst=True, poll_delay=0.01, handle_signals=False
         )
         await worker.main()
-        assert (worker.jobs_complete, worker.jobs_failed, worker.jobs_retried) == (1, 0, 0)
-        assert await job.result() is None
         await pool.aclose()
+        return worker.jobs_complete == 1
 
     with Servers(1) as broker:
-        asyncio.run(main(broker.urls[0]))
+        return asyncio.run(main(broker.urls[0]))
 
 
-def in_dramatiq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
+def in_dramatiq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> bool:
     retries = Retries(max_retries=2, min_backoff=1, max_backoff=1)
     client = Client(nodes)
     broker = StubBroker(middleware=[retries, QuorlockMiddleware(client)])
@@ -128,68 +128,54 @@ def in_dramatiq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, st
     worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=10)
     worker.start()
     try:
-        broker.join(actor.queue_name, timeout=30_000)
+        broker.join(actor.queue_name, timeout=30_000, fail_fast=False)
     finally:
         worker.stop()
-    assert not broker.dead_letters
+    return not broker.dead_letters
 
 
 @pytest.mark.parametrize("lock", ["key", "ticket", "key and ticket"])
 @pytest.mark.parametrize("run", [in_celery, in_rq, in_arq, in_dramatiq])
-def test_job_succeeds_without_a_retry(
-    run: Any,
-    lock: str,
-    ledger: Ledger,
-    memory: list[str],
-    client: Client,
-    caplog: pytest.LogCaptureFixture,
+def test_job_with_a_mutex_fails(
+    run: Any, lock: str, ledger: Ledger, memory: list[str], client: Client
 ) -> None:
-    ticket = {FIELD: client.mutex("a").acquire().detach().encode()} if "ticket" in lock else {}
-    with caplog.at_level(logging.INFO, "quorlock"):
-        run(memory, ledger, "a" if "key" in lock else None, dict(ticket))
-
-    assert ledger.attempts == 1
-    (error,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
-    assert "its work is already done" in error.message
-    assert not client.mutex("a").locked()
+    ticket = {FIELD: client.mutex("payment").acquire().detach().encode()} if "ticket" in lock else {}
+    assert not run(memory, ledger, "payment" if "key" in lock else None, dict(ticket))
+    assert not client.mutex("payment").locked()
     if ticket:
-        with pytest.raises(NotHeldError) as rejected:
-            client.adopt(Ticket.decode(ticket[FIELD]))
-        assert rejected.value.ticket_state == "spent"
+        assert client.handle(ticket[FIELD], lambda _: "not done") == "not done"
 
 
 @pytest.mark.parametrize(
-    ("published", "key", "errors"),
+    ("published", "key", "succeeds"),
     [
-        ("payment", None, 0),
-        (None, ("once", "payment"), 0),
-        ("a", ("once", "payment"), 0),
-        ("a", "payment", 1),
+        ("payment", None, True),
+        (None, ("once", "payment"), True),
+        ("a", ("once", "payment"), True),
+        ("a", "payment", False),
+        ("a", None, False),
     ],
 )
 @pytest.mark.parametrize("run", [in_celery, in_rq, in_arq, in_dramatiq])
-def test_only_the_name_of_the_jobs_run_once_lock_is_not_logged(
+def test_only_the_name_of_the_jobs_run_once_lock_is_a_success(
     run: Any,
     published: str | None,
     key: Any,
-    errors: int,
+    succeeds: bool,
     ledger: Ledger,
     memory: list[str],
     client: Client,
-    caplog: pytest.LogCaptureFixture,
 ) -> None:
     ticket = {FIELD: client.once(published, 60).publish(Ticket.encode)} if published else {}
-    run(memory, ledger, key, ticket)
-
-    assert ledger.attempts == 1
-    assert caplog.text.count("its work is already done") == errors
-    assert client.once(published or "payment", 60).is_done()
+    assert run(memory, ledger, key, ticket) == succeeds
+    assert client.once(published or "payment", 60).is_done() == succeeds
+    assert ledger.attempts == 1 or not succeeds
 
 
 def test_celery_batch_continues_after_a_done_item(ledger: Ledger, client: Client) -> None:
-    task = celery_task(client, ledger.pay, "a")
+    task = celery_task(client, ledger.pay, ("once", "payment"))
     assert task.starmap([(), ()]).apply().get() == [None, None]
-    assert ledger.attempts == 2
+    assert ledger.attempts == 1
 
 
 def test_direct_call_raises_the_error(ledger: Ledger, client: Client, memory: list[str]) -> None:

@@ -15,8 +15,9 @@ from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
 from holders import held_elsewhere
 from polling import wait_until
-from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
+from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError, Ticket
 from quorlock._arguments import _mistakes
+from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
@@ -611,3 +612,15 @@ def test_the_key_of_an_unbound_task_warns_only_if_a_decorator_visibly_inserts(
         app = Celery(broker="memory://", set_as_current=False)
         app.task(base=locked_task(client, key=KEY), shared=False)(decorator(debit))(7, 30)
         assert (KEY in caplog.text) == (decorator is inserting_first)
+
+
+def test_the_retry_of_a_task_with_only_a_key_keeps_it_for_ten_minutes(client: Client) -> None:
+    app = Celery(broker="memory://", set_as_current=False)
+
+    def sync(task: Any) -> float:
+        if not task.request.retries:
+            raise task.retry(countdown=30)
+        return Ticket.decode(task.request.headers[FIELD]).ttl
+
+    task: Any = app.task(sync, base=locked_task(client, key="a"), bind=True, shared=False)
+    assert task.apply().get() == 630

@@ -12,7 +12,15 @@ import pytest
 from arq.connections import ArqRedis
 from celery import Celery
 from dramatiq.brokers.stub import StubBroker
-from quorlock import AsyncClient, Client, Guard, InvalidArgumentError, PublishResult, Ticket
+from quorlock import (
+    AsyncClient,
+    Client,
+    Guard,
+    InvalidArgumentError,
+    PublishError,
+    PublishResult,
+    Ticket,
+)
 from quorlock.integrations import arq, rq
 from quorlock.integrations._jobs import FIELD, FIRST_TTL
 from quorlock.integrations.celery import locked_task
@@ -22,7 +30,7 @@ from rq import Queue
 from servers import Servers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -48,6 +56,13 @@ def statuses(results: list[PublishResult[Any]]) -> list[str]:
     return [result.status for result in results]
 
 
+def failing(call: Callable[..., object], *args: Any, **options: Any) -> list[PublishResult[Any]]:
+    """Returns the results of a bulk call that must raise."""
+    with pytest.raises(PublishError) as raised:
+        call(*args, **options)
+    return raised.value.results
+
+
 def mixed_rows(client: Any) -> list[Any]:
     """Returns two valid rows, a duplicate, and invalid rows."""
     valid = [(client.once("a", 60), (1,)), ("b", [2], {"amount": 3}), ("b", (2,))]
@@ -66,8 +81,12 @@ def celery_task(client: Client, **settings: Any) -> Any:
 def test_celery_applies_the_options_to_every_task(client: Client) -> None:
     task = celery_task(client)
     with mock.patch.object(task.app, "send_task") as send:
-        results = task.lock_and_apply_many(
-            [*mixed_rows(client), ("no account", ())], ticket_ttl=60, countdown=100, headers={"x": 1}
+        results = failing(
+            task.lock_and_apply_many,
+            [*mixed_rows(client), ("no account", ())],
+            ticket_ttl=60,
+            countdown=100,
+            headers={"x": 1},
         )
     assert statuses(results) == [*MIXED, "failed"]
     assert all(isinstance(result.error, InvalidArgumentError) for result in results[3:-1])
@@ -101,8 +120,8 @@ def test_dramatiq_applies_the_options_and_releases_the_lock_of_a_failed_send(cli
     actor = dramatiq.actor(broker=broker)(pay)
     jobs: list[Any] = [("a", actor.message(1)), ("a", actor.message(1)), ("b", (2,))]
     with mock.patch.object(broker, "enqueue", side_effect=OSError):
-        assert statuses(send_locked_many(client, jobs[:1], broker=broker)) == ["failed"]
-    results = send_locked_many(client, jobs, ticket_ttl=60, delay=100_000, broker=broker)
+        assert statuses(failing(send_locked_many, client, jobs[:1], broker=broker)) == ["failed"]
+    results = failing(send_locked_many, client, jobs, ticket_ttl=60, delay=100_000, broker=broker)
     assert statuses(results) == ["published", "held", "failed"]
     assert "(lock, message)" in str(results[2].error)
     message: Any = results[0].value
@@ -111,7 +130,9 @@ def test_dramatiq_applies_the_options_and_releases_the_lock_of_a_failed_send(cli
 
 def test_rq_takes_over_the_locks_of_jobs_that_will_never_run(client: Client, broker: Any) -> None:
     queue, function = Queue(connection=broker), rq.locked_job(client)(pay)
-    results = rq.enqueue_locked_many(queue, client, mixed_rows(client), function, meta={"x": 1}, ttl=50)
+    results = failing(
+        rq.enqueue_locked_many, queue, client, mixed_rows(client), function, meta={"x": 1}, ttl=50
+    )
     assert statuses(results) == MIXED
     first, second = queue.jobs
     assert (second.args, second.kwargs, second.meta["x"]) == ((2,), {"amount": 3}, 1)
@@ -127,7 +148,9 @@ def test_rq_takes_over_the_locks_of_jobs_that_will_never_run(client: Client, bro
     assert checked.call_count == 2
 
     with mock.patch.object(broker, "mget", side_effect=OSError):
-        assert statuses(rq.enqueue_locked_many(queue, client, jobs, function)) == ["failed"] * 4
+        assert (
+            statuses(failing(rq.enqueue_locked_many, queue, client, jobs, function)) == ["failed"] * 4
+        )
     with pytest.raises(InvalidArgumentError, match="job_id"):
         rq.enqueue_locked_many(queue, client, jobs, function, job_id="one")
 
@@ -142,7 +165,9 @@ def test_arq_takes_over_the_locks_of_jobs_that_will_never_run(
         async def enqueue(jobs: Any, **options: Any) -> list[Any]:
             return await arq.enqueue_locked_many(pool, async_client, jobs, "pay", **options)
 
-        results = await enqueue(mixed_rows(async_client), ticket_ttl=60, _defer_by=100)
+        with pytest.raises(PublishError) as raised:
+            await enqueue(mixed_rows(async_client), ticket_ttl=60, _defer_by=100)
+        results: list[Any] = raised.value.results
         assert statuses(results) == MIXED
         info = await results[1].value.info()
         assert (info.args, info.kwargs["amount"]) == ((2,), 3)
