@@ -113,7 +113,7 @@ def minutes_ago(minutes: int) -> datetime:
 def test_a_failed_job_fires_an_alert_for_ten_minutes(service: Service) -> None:
     healthy = [service.scrape()] * MINUTES
     with pytest.raises(ZeroDivisionError):
-        service.client.schedule("backup").run(lambda *_: 1 / 0)
+        service.client.schedule("backup", window=60).run(lambda *_: 1 / 0)
     service.assert_alerts_after(healthy + [service.scrape()] * 2, "QuorlockScheduleFailed")
     service.assert_alerts_after(healthy + [service.scrape()] * 15)
 

@@ -11,7 +11,7 @@ from nodes import nodes
 from quorlock import Client, Guard, QuorlockError
 
 # This example plans three firings itself. If your scheduler does not provide the planned time, omit
-# `due`, or decorate the job with @client.scheduled("report").
+# `due` and set the schedule's `window`, or use @client.scheduled("report", window=60).
 START = datetime.now(timezone.utc)
 FIRINGS = [START + timedelta(seconds=0.1 * number) for number in range(3)]
 

@@ -81,10 +81,16 @@ def publish(
     call: Callable[..., list[PublishResult[Any]]], jobs: Iterable[object], **options: object
 ) -> object:
     """Makes the scheduler's bulk call."""
-    results = call(_start_batch(jobs), ticket_ttl=_SETTINGS["ticket_ttl"], **options)
-    for result in results:
-        if result.status in ("published", "failed"):
-            _record("returned", int(str(result.name).split(":")[1]), _current["began"])
+    results: list[PublishResult[Any]] = []
+    try:
+        results = call(_start_batch(jobs), ticket_ttl=_SETTINGS["ticket_ttl"], **options)
+    except Exception as error:
+        results = getattr(error, "results", [])
+        raise
+    finally:
+        for result in results:
+            if result.status in ("published", "failed"):
+                _record("returned", int(str(result.name).split(":")[1]), _current["began"])
     return results
 
 

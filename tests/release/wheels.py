@@ -27,7 +27,7 @@ async def detached(url):
 
 url, ticket = sys.argv[1:]
 with Client([url]) as client:
-    client.adopt(Ticket.decode(ticket)).release()
+    client.adopt(Ticket.decode(ticket)).complete()
 print(asyncio.run(detached(url)))
 """
 

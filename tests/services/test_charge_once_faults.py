@@ -39,7 +39,7 @@ PAYMENTS = 2000 if PACKAGES else 80
 #: A request times out sooner, and a job that a killed worker had fetched is published again sooner.
 _NODE = {"timeout: 20_000": f"timeout: {REQUEST_SECONDS * 1000}"}
 CHANGES = {
-    "celery": {"timeout=20": f"timeout={REQUEST_SECONDS}", "threads=1": "threads=1, ticket_ttl=5"},
+    "celery": {"timeout=20": f"timeout={REQUEST_SECONDS}", "_many(jobs)": "_many(jobs, ticket_ttl=5)"},
     "bullmq": _NODE,
     "nestjs": _NODE,
 }

@@ -24,7 +24,7 @@ from kombu.entity import Queue
 from kombu.exceptions import OperationalError
 from polling import wait_until
 from processes import ROOT, TIMEOUT, running
-from quorlock import Client
+from quorlock import Client, PublishError
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
 from rabbitmq_server import is_installed, running_rabbitmq
@@ -131,7 +131,9 @@ def test_celery_reports_a_rejected_task_and_releases_its_lock(
         small.task.lock_and_apply("second")
     with small.app.producer_or_acquire() as producer, pytest.raises(OperationalError):
         small.task.lock_and_apply("second", producer=producer)
-    (row,) = small.task.lock_and_apply_many([("second", ())])
+    with pytest.raises(PublishError) as failed:
+        small.task.lock_and_apply_many([("second", ())])
+    (row,) = failed.value.results
     assert isinstance(row.error, OperationalError)
     assert not client.mutex("second").locked()
     # A task without a ticket keeps the application's settings.
@@ -226,7 +228,9 @@ def test_dramatiq_reports_a_rejected_message_and_releases_its_lock(
         assert send_locked(client, "first", actor.message(), broker=broker)
         with pytest.raises(dramatiq.ConnectionClosed):
             send_locked(client, "second", actor.message(), broker=broker)
-        (row,) = send_locked_many(client, [("second", actor.message())], broker=broker)
+        with pytest.raises(PublishError) as failed:
+            send_locked_many(client, [("second", actor.message())], broker=broker)
+        (row,) = failed.value.results
         assert isinstance(row.error, dramatiq.ConnectionClosed)
         assert not client.mutex("second").locked()
     finally:

@@ -7,6 +7,7 @@ import time
 
 import database
 from names import name_of
+from quorlock import PublishError
 from tasks import app, charge, client
 
 PAGE = 1000
@@ -42,8 +43,13 @@ def publish_page(after: object) -> object:
     """Publishes the unpaid payments after an ID. Returns the last ID, or `None` after the last page."""
     rows = database.query(NEXT_PAGE, after, after)
     jobs = [(client.once(name_of(*row), WEEK), row) for row in rows]
-    # The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
-    results = charge.lock_and_apply_many(jobs, threads=1)
+    # The call skips queued, running and completed jobs.
+    try:
+        results = charge.lock_and_apply_many(jobs)
+    except PublishError as error:
+        # A failed row must not block the later pages. The next pass retries it.
+        logging.warning("%s", error, exc_info=error.__cause__)
+        results = error.results
     for row, result in zip(rows, results, strict=True):
         # An unpaid row would be charged again once Redis and the provider have forgotten its name.
         if result.status == "done" and database.update(SET_UNKNOWN, *row):

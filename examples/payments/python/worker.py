@@ -6,6 +6,7 @@ worker is still running it. The lock prevents a double charge.
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import os
 import signal
@@ -22,6 +23,7 @@ from quorlock import (
     LockTimeoutError,
     NotHeldError,
     QuorlockError,
+    QuorumUnavailableError,
     Ticket,
 )
 
@@ -81,9 +83,10 @@ class Payments:
         except LeaseLostError:
             emit("lost", order, how="detected by the lock check before the write")
         finally:
-            # A release records the payment as done, so an unpaid job must abandon its lock instead.
             if is_charged:
-                guard.release()
+                # If the record fails, the ledger still rejects a second charge.
+                with contextlib.suppress(LeaseLostError, QuorumUnavailableError):
+                    guard.complete()
             else:
                 guard.abandon()
             emit("released", order)

@@ -16,6 +16,7 @@ PUBLISHED = [
     "first pass, 1 server",
     "pass, loopback",
     "celery",
+    "celery with threads=8",
     "publish, loopback",
     "publish, 0.5 ms",
     "run",
@@ -57,7 +58,7 @@ class JobRow:
     """One load. `command` and `argument` are for the workers, as described in jobs.py."""
 
     load: str
-    command: Literal["bulk", "publish", "run"]
+    command: Literal["bulk", "bulk-threads", "publish", "run"]
     argument: int
     jobs: int
     comparisons: tuple[Comparison, ...]
@@ -102,6 +103,7 @@ def job_rows(is_short: bool) -> Iterator[JobRow]:
     jobs = 300 // scale
     loop = Comparison(Side("`apply_async`", "plain", jobs), 0.8)
     yield JobRow("celery", "bulk", 0, jobs, (loop,), 1, 15, language="python")
+    yield JobRow("celery with threads=8", "bulk-threads", 8, jobs, (loop,), 1, 15, language="python")
 
     for delay_ms, size, rounds, target in ((0, 300, 25, 0.4), (0.5, 100, 15, 0.75), (2, 100, 7, 0.9)):
         jobs = size // scale

@@ -8,6 +8,7 @@ A missed target is only reported. Exits with status 2 if a count is wrong or the
 # * `bulk ROWS QUEUED_PERCENT` publishes rows in bulk. That share of the rows is the same in every call,
 #   and the other rows are new. The counts are the jobs that the queue gained, and the rows that were
 #   reported as published and as held.
+# * `bulk-threads ROWS THREADS` publishes new rows in bulk, with Python's `threads` option.
 # * `publish ROWS 0` publishes new rows one after another. The counts are the same.
 # * `run ROWS WORK_MS` publishes new rows, and then times a worker. The counts are the jobs that the
 #   queue completed, the calls of the job's function, and the jobs that remain in the queue.
@@ -49,7 +50,8 @@ def parse_arguments() -> argparse.Namespace:
         "--row",
         action="append",
         help="only rows with all these comma-separated parts, as in 'pass, 3 servers' (repeatable). "
-        "The loads are 'first pass', pass, 'large pass', celery, publish and run.",
+        "The loads are 'first pass', pass, 'large pass', celery, 'celery with threads=8', publish "
+        "and run.",
     )
     add("--rounds", type=int, help="number of measured rounds (default: 5 to 25, depending on the row)")
     add("--server", help="path or name of the server binary (default: the pinned Valkey)")

@@ -63,6 +63,7 @@ def test_wrong_count_fails_the_benchmark(counts: str) -> None:
         "pass, 3 servers, 2 ms",
         "large pass",
         "celery",
+        "celery with threads=8",
         "publish, 2 ms",
         "run, jobs of 2 ms",
     ],

@@ -72,7 +72,7 @@ class Store:
             for first in range(0, self.names, BATCH):
                 numbers = range(first, min(first + BATCH, self.names))
                 jobs = [(client.once(f"payment:{number}", DAY), None) for number in numbers]
-                client.publish_many(jobs, lambda *_: None, ticket_ttl=DAY, threads=1)
+                client.publish_many(jobs, lambda *_: None, ticket_ttl=DAY)
 
     def delete(self, pattern: str) -> set[int]:
         """Runs the control. Returns the numbers of keys that the servers have deleted."""

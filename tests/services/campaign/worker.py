@@ -17,7 +17,7 @@ import dramatiq
 import psycopg
 from dramatiq.brokers.redis import RedisBroker
 from events import emit
-from quorlock import Client, Guard
+from quorlock import AlreadyDoneError, Client, Guard
 from quorlock.integrations.dramatiq import QuorlockMiddleware
 
 TTL_MS = int(os.environ["TTL_MS"])
@@ -76,6 +76,9 @@ def debit(payment: str, account: str, cents: int, split: bool) -> None:
         db.execute("INSERT INTO charges VALUES (%s, %s, %s)", [payment, account, cents])
         stop_if_requested(payment, "before commit")
         db.commit()
+    except AlreadyDoneError:
+        # An earlier delivery has committed this payment, which is all of the job's work.
+        return
     finally:
         db.rollback()
     emit("charged", payment)

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from quorlock import Client
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
 
 INTENDED = json.loads((Path(__file__).parents[3] / "vectors/job-differences.json").read_text())
 OUTCOMES = ("success", "failure", "retry", "redelivery")
@@ -93,13 +93,6 @@ class Run(ABC):
         if self.outcome == "failure":
             raise ValueError("declined")
         return (self.outcome, self.phase) != ("retry", "delivery")
-
-
-def sent(results: Iterable[Any]) -> None:
-    """Raises the first error of a bulk call."""
-    for result in results:
-        if result.error is not None:
-            raise result.error
 
 
 def _flatten(path: str, value: object) -> Iterator[tuple[str, object]]:

@@ -15,7 +15,7 @@ from arq.worker import Retry, Worker, func
 from quorlock import AsyncClient
 from quorlock.integrations.arq import enqueue_locked, enqueue_locked_many, locked_job
 
-from job_comparison import HOUR, Run, sent
+from job_comparison import HOUR, Run
 
 # A function returns the option's value.
 CASES: dict[str, dict[str, Any]] = {
@@ -55,7 +55,7 @@ class ArqRun(Run):
         pool, client, kwargs = self.pool, self.client, {"currency": "EUR"}
         if self.mode == "bulk":
             rows = [(lock, (42,), kwargs) for lock in self.locks]
-            sent(self.wait_for(enqueue_locked_many(pool, client, rows, "pay", **options)))
+            self.wait_for(enqueue_locked_many(pool, client, rows, "pay", **options))
         elif self.has_ticket:
             self.wait_for(enqueue_locked(pool, client, self.locks[0], "pay", 42, **options | kwargs))
         else:

@@ -15,7 +15,7 @@ from kombu.entity import Exchange, Queue
 from polling import wait_until
 from quorlock.integrations.celery import locked_task
 
-from job_comparison import HOUR, Run, sent
+from job_comparison import HOUR, Run
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -148,7 +148,7 @@ class CeleryRun(Run):
         }
         arguments = (42,), {"currency": "EUR"}
         if self.mode == "bulk":
-            sent(self.task.lock_and_apply_many([(lock, *arguments) for lock in self.locks], **options))
+            self.task.lock_and_apply_many([(lock, *arguments) for lock in self.locks], **options)
         elif self.has_ticket:
             self.task.lock_and_apply(self.locks[0], *arguments, **options)
         else:

@@ -14,7 +14,7 @@ from dramatiq.results.backends.stub import StubBackend
 from polling import wait_until
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
 
-from job_comparison import HOUR, Run, sent
+from job_comparison import HOUR, Run
 
 # Dramatiq 1 names these classes with an underscore.
 ConsumerThread, WorkerThread = (
@@ -107,7 +107,7 @@ class DramatiqRun(Run):
         shared = {"delay": options.pop("delay", None), "broker": self.broker}
         rows = [(lock, self.actor.message_with_options(**options)) for lock in self.locks]
         if self.mode == "bulk":
-            sent(send_locked_many(self.client, rows, **shared))
+            send_locked_many(self.client, rows, **shared)
         elif self.has_ticket:
             send_locked(self.client, *rows[0], **shared)
         else:

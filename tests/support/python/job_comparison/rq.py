@@ -14,7 +14,7 @@ from rq import Callback, Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
 from rq.version import VERSION
 
-from job_comparison import HOUR, Run, sent
+from job_comparison import HOUR, Run
 
 
 def pay(invoice: int, currency: str) -> str | Retry:
@@ -104,7 +104,7 @@ class RqRun(Run):
         kwargs = {"currency": "EUR"}
         if self.mode == "bulk":
             rows = [(lock, (42,), kwargs) for lock in self.locks]
-            sent(enqueue_locked_many(self.queue, self.client, rows, pay, **options))
+            enqueue_locked_many(self.queue, self.client, rows, pay, **options)
         elif self.has_ticket:
             enqueue_locked(self.queue, self.client, self.locks[0], pay, 42, kwargs=kwargs, **options)
         else:
