@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use quorlock::testing::types::{Keys, TicketId};
-use quorlock::{ErrorKind, Released};
+use quorlock::ErrorKind;
 use quorlock_server_tests::requests;
 use quorlock_test_support::{Decision, Rule, Server, ServerKind, Servers, Service, eventually};
 
