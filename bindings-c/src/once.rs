@@ -151,7 +151,8 @@ pub(crate) unsafe fn once(
 /// keeps waiting for them until the lock's TTL has passed.
 ///
 /// If the lock has other guards (`quorlock_guard_reenter`), nothing is recorded yet. The job is
-/// recorded as done only if the last remaining guard is completed.
+/// recorded as done if the last remaining guard is completed, or is released after the first guard was
+/// completed.
 ///
 /// Errors:
 /// - `QUORLOCK_LEASE_LOST`: the lock was lost first. The job is not marked as done, and may run again.

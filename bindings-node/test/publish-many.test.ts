@@ -96,7 +96,8 @@ test('publishMany tries every job, and then rejects with all results in order', 
     { ...empty, name: 'running', status: 'held' },
     { ...empty, name: 'mutex', status: 'published', value: 'mutex mutex 60500' },
   ])
-  const again = await client.publishMany(jobsOf(client, 'bad', 'new', 'mutex'), keep)
+  const repeated = [...jobsOf(client, 'bad', 'new'), { lock: client.mutex('mutex'), data: '' }]
+  const again = await client.publishMany(repeated, keep)
   assert.deepEqual(statuses(again), ['published', 'held', 'held'])
   assert.deepEqual(
     [failure.code, failure.cause, failure.message],

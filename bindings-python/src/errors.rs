@@ -30,7 +30,8 @@ impl From<Raised> for PyErr {
 /// Converts `error` to a [`PyErr`].
 pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
     match exception(py, error) {
-        Ok(exception) => PyErr::from_value(exception),
+        // Unlike `from_value`, this keeps an exception that is being handled as `__context__`.
+        Ok(exception) => PyErr::from_type(exception.get_type(), exception.unbind()),
         // This only happens if `quorlock.errors` cannot be imported.
         Err(broken) => broken,
     }

@@ -445,7 +445,10 @@ def test_template_that_cannot_be_filled_is_rejected(client: Client) -> None:
         client.scheduled("report:{region}")(report)()
 
 
-@pytest.mark.parametrize("name", ["report:{tenant}", "report:{tenantId}", "report:{}"])
+@pytest.mark.parametrize(
+    "name",
+    ["{tenant}:report", "a:{tenantId}:b", "a:{}", "a:{customer}", "a:{ tenant_id }", "a:{b", "a:%s"],
+)
 def test_placeholder_that_misses_its_parameter_is_rejected(name: str, client: Client) -> None:
     with pytest.raises(InvalidArgumentError, match=r"^name: "):
         client.scheduled(name, window=60)(lambda tenant_id: None)

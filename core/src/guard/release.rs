@@ -17,7 +17,7 @@ impl Guard {
     ///
     /// This never marks a job as done, because it cannot know whether the work has succeeded. Call [`Guard::complete`]
     /// for that. If the lock has other guards ([`Guard::reenter`]), the lock stays held for those guards, and the
-    /// result is [`Released::StillHeld`].
+    /// result is [`Released::StillHeld`]. If the first guard was completed, the last guard's release records that.
     /// The same applies inside the work of [`Client::handle`](crate::Client::handle), which releases the lock itself.
     ///
     /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
@@ -57,7 +57,7 @@ impl Guard {
     /// Starts a release that records nothing.
     fn free(&self, style: CallStyle) -> Pending<Released> {
         let lease = self.lease();
-        if self.is_stale() || self.is_lent || lease.held.ticket.is_none() {
+        if self.is_stale() || self.is_lent || lease.held.ticket.is_none() || lease.has_succeeded() {
             return self.begin_release(false, style);
         }
         let pending_release = match self.share.leave(false) {
@@ -106,7 +106,12 @@ impl Guard {
             return Pending::ready(Err(forked_error()));
         }
         match self.share.leave(!confirm_first) {
-            (LeaveOutcome::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
+            (LeaveOutcome::Shared, is_new) => {
+                if is_new {
+                    self.share.defer_success();
+                }
+                Pending::ready(Ok(Released::StillHeld))
+            }
             (LeaveOutcome::PassedOn, _) => Pending::ready(Ok(Released::Released)),
             (LeaveOutcome::LostWithOthers, _) => Pending::ready(Ok(Released::AlreadyExpired)),
             (LeaveOutcome::Parked(parked), _) => {

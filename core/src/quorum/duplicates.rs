@@ -147,17 +147,19 @@ fn is_same_work(queued: &Ticket, is_once: bool) -> bool {
 fn is_random_token(value: &[u8]) -> bool {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_+/=:.".contains(byte);
     let is_random = |part: &[u8]| {
-        let is_separator = |byte: &u8| b"-_/".contains(byte);
-        let has_only = |is_letter: fn(&u8) -> bool| {
-            part.iter()
-                .all(|byte| is_letter(byte) || is_separator(byte))
-        };
-        let is_words = part.iter().any(is_separator)
-            && (has_only(u8::is_ascii_lowercase) || has_only(u8::is_ascii_uppercase));
-        part.len() >= 16 && !is_words
+        let has = |is_kind: fn(&u8) -> bool| part.iter().any(is_kind);
+        let is_hex = (part.iter()).all(|byte| byte.is_ascii_hexdigit() || *byte == b'-');
+        // Random Base64 changes between capital and other characters far more often than words do.
+        let is_change = |pair: &&[u8]| pair[0].is_ascii_uppercase() != pair[1].is_ascii_uppercase();
+        let is_base64 = part.len() >= 20 && part.windows(2).filter(is_change).count() >= 4;
+        let is_mixed = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
+        let is_dense = part.len() >= 20 && (is_mixed || part.iter().all(u8::is_ascii_alphanumeric));
+        let has_digit = has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic);
+        has_digit && (is_hex && part.len() >= 16 || is_dense) || is_base64
     };
+    let is_url = value.windows(3).any(|three| three == b"://");
     let mut parts = value.split(|byte| b":.".contains(byte));
-    value.len() <= 128 && value.iter().all(is_allowed) && parts.any(is_random)
+    value.len() <= 128 && value.iter().all(is_allowed) && !is_url && parts.any(is_random)
 }
 
 /// Reads `names` on all nodes, or on `only` one. Returns each node that has responded with its values, fastest first.

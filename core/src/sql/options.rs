@@ -62,8 +62,8 @@ impl FenceOptions {
         self.done.as_deref().or(self.unless_done.as_deref())
     }
 
-    /// Validates the options for the lock `name`.
-    pub(crate) fn validate(&self, name: &str) -> Result<()> {
+    /// Validates the options. `job_name` is the name of the guard's run-once job, if it has one.
+    pub(crate) fn validate(&self, job_name: Option<&str>) -> Result<()> {
         let field = match (&self.done, &self.unless_done) {
             (Some(_), Some(_)) => {
                 let message = "cannot be combined with done, which also tests the ID";
@@ -77,8 +77,8 @@ impl FenceOptions {
                 let message = format!("must be a job ID of 1 to {KEY_BYTES_MAX} bytes");
                 Err(Error::invalid(field, message))
             }
-            // A queued job can have such a name, and must still run.
-            Some(id) if id != name => reject_missing_id(field, id),
+            // An earlier release may have queued a job with such a name, and that job must still run.
+            Some(id) if Some(id) != job_name => reject_missing_id(field, id),
             _ => Ok(()),
         }
     }

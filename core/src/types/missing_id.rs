@@ -2,7 +2,7 @@
 //!
 //! All work without that value would share one ID, and only the first would run. IDs pass between languages, so every
 //! client knows the words of all languages. A random Base64 ID can contain such a word too, so a word counts only
-//! between separators, and a short word only between separators that Base64 does not use.
+//! between separators, and a short word only where Base64 is ruled out.
 
 use crate::error::{Error, Result, excerpt};
 
@@ -34,30 +34,33 @@ pub fn reject_missing_id(field: &'static str, id: &str) -> Result<()> {
 
 /// Returns the first word that stands for a whole value in `id`.
 fn missing_word(id: &str) -> Option<&'static str> {
-    let appears = |word: &str, is_value: fn(&[u8], &[u8]) -> bool| {
-        let parts = |(at, _)| (&id.as_bytes()[..at], &id.as_bytes()[at + word.len()..]);
-        // Nearly every ID ends here.
-        id.contains(word)
-            && (id.match_indices(word).map(parts)).any(|(before, after)| is_value(before, after))
-    };
-    let word = WORDS.into_iter().find(|word| appears(word, is_separated));
-    word.or_else(|| (SHORT_WORDS.into_iter()).find(|word| appears(word, is_delimited)))
-        .or_else(|| appears("NaN", is_in_lowercase_name).then_some("NaN"))
+    WORDS.into_iter().chain(SHORT_WORDS).find(|word| {
+        let is_value = |(at, _)| {
+            let (before, after) = (&id.as_bytes()[..at], &id.as_bytes()[at + word.len()..]);
+            match *word {
+                "None" | "<NA>" => is_separated(before, after),
+                "undefined" if at == 0 => is_separated(before, after),
+                "undefined" | "null" => {
+                    is_separated(before, after) && !starts_phrase(before, after)
+                }
+                _ => is_delimited(before, after) || is_after_one_word(before, after),
+            }
+        };
+        // Nearly every ID ends at the first test.
+        id.contains(word) && id.match_indices(word).any(is_value)
+    })
 }
 
-/// Returns true if the word between `before` and `after` is a value, and not part of a phrase such as `null-check`.
+/// Returns true if the word between `before` and `after` is not part of a longer word, or of a sentence.
 fn is_separated(before: &[u8], after: &[u8]) -> bool {
     let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric();
-    let ends_value = match after {
-        [] => true,
-        [next, ..] if DELIMITERS.contains(next) || b"/='\"".contains(next) => true,
-        [b' ', ..] => false,
-        [next, rest @ ..] => {
-            let starts_phrase = rest.first().is_some_and(u8::is_ascii_alphabetic);
-            is_separator(next) && (before.last() == Some(next) || !starts_phrase)
-        }
-    };
-    before.last().is_none_or(is_separator) && ends_value
+    let is_sentence = matches!(after, [b' ', next, ..] if next.is_ascii_lowercase());
+    before.last().is_none_or(is_separator) && after.first().is_none_or(is_separator) && !is_sentence
+}
+
+/// Returns true for a phrase such as `job:null-check`, but not for `pay-null-eur`.
+fn starts_phrase(before: &[u8], after: &[u8]) -> bool {
+    matches!(after, [joint @ (b'-' | b'_'), next, ..] if next.is_ascii_alphabetic() && before.last() != Some(joint))
 }
 
 fn is_delimited(before: &[u8], after: &[u8]) -> bool {
@@ -65,15 +68,17 @@ fn is_delimited(before: &[u8], after: &[u8]) -> bool {
     before.last().is_none_or(is_delimiter) && after.first().is_none_or(is_delimiter)
 }
 
-/// Works like [`is_separated`] for a name without other capital letters, which is not Base64.
-fn is_in_lowercase_name(before: &[u8], after: &[u8]) -> bool {
-    is_separated(before, after) && !before.iter().chain(after).any(u8::is_ascii_uppercase)
+/// Returns true for an ID such as `payment-nan`, which is not Base64.
+fn is_after_one_word(before: &[u8], after: &[u8]) -> bool {
+    let is_word = |word: &[u8]| word.iter().all(u8::is_ascii_lowercase);
+    matches!(before, [word @ .., b'-' | b'_' | b'.' | b'/' | b'='] if is_word(word))
+        && is_separated(before, after)
 }
 
 /// An IPv6 address may end in two colons.
 fn ends_in_empty_segment(id: &str) -> bool {
     let id = id.trim_end();
-    id.ends_with([':', '|', '#']) && !id.ends_with("::")
+    id.ends_with([':', '|']) && !id.ends_with("::")
 }
 
 #[cfg(test)]
@@ -84,7 +89,8 @@ mod tests {
     fn missing_values_are_rejected() {
         let ids = "None payment:None payment-undefined payment_null payment.None payment/null payment:None:1 \
                    payment-None-1 payment:undefined-2 pay-undefined-eur shop=None&id=4 payment:(null) {None}:charge \
-                   payment:NaN payment-NaN payment:nan:7 day:NaT row:<NA> payment: payment# None:charge files/None/a \
+                   payment:NaN payment-NaN payment:nan:7 day:NaT row:<NA> payment: None-charge payment:None_eur invoice-None.pdf pay:undefined@shop undefined-payment \
+                   payment-nan payment_NaT payment-<NA> None:charge files/None/a \
                    pay-cus_NffrFeUfNV2Hib-None ids:['None']";
         for id in ids.split(' ').chain(["Order None", "payment: "]) {
             let error = reject_missing_id("name", id).expect_err(id);
@@ -96,7 +102,7 @@ mod tests {
     fn real_ids_are_accepted() {
         let ids = "payment:42 book:Nonesuch tag:undefined-behaviour job:null-check annulled nullable:1 plan:none \
                    lang:zh-min-nan banana id:V1StGXR8_Z5jdHi6B-NaN id:V1StGXR8/nan id:YWJjZA== id:V1StGXR8_Z5jdHi6B- \
-                   ip:2001:db8:: path:/reports/ énull nullé quorlock_ticket_ran:sync-None";
+                   ip:2001:db8:: path:/reports/ lang:C# null-check énull nullé quorlock_ticket_ran:sync-None";
         for id in ids.split(' ').chain(["poll:None of these"]) {
             assert!(reject_missing_id("name", id).is_ok(), "{id}");
         }

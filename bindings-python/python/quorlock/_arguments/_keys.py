@@ -58,6 +58,9 @@ _WITHOUT_ID = re.compile(r"\(None\)$|(?<![\w=])None$")
 # Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
+# Matches the end of "report:{tenant}", even with a mistake inside. A hash tag usually starts a name.
+_LAST_PLACEHOLDER = re.compile(r"[^{]\{[^{}]*\}?$")
+
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
@@ -124,13 +127,16 @@ def placeholders_of(text: str) -> list[str]:
 def names_parameter(text: str, function: Callable[..., Any]) -> bool:
     """Returns whether `text` has a placeholder that is meant for a parameter of `function`.
 
-    That includes a position, and a near miss such as `{tenant}` for `tenant_id`.
+    That includes a position, a near miss such as `{tenant}` for `tenant_id`, and any braces at the end.
     """
     parameters = {name for signature, _ in _signatures(function) for name in signature.parameters}
     names = placeholders_of(text)
     if not parameters.isdisjoint(names):
         return True
-    parameters -= {"self", "cls", "args", "kwargs"}
+    parameters -= {"self", "cls"}
+    if parameters and _LAST_PLACEHOLDER.search(text):
+        return True
+    parameters -= {"args", "kwargs"}
     return any(_resembles(name, parameter) for name in names for parameter in parameters)
 
 

@@ -232,7 +232,7 @@ fn free_queued_frees_every_kind_of_ticket_and_no_holder() {
 
     for holder in holders {
         holder.extend().expect("still held");
-        holder.release().expect("released");
+        holder.complete().expect("released");
     }
     assert!(publish(&client, "not-lost:1").is_none());
     assert!(publish(&client, "lost:bulk").is_some());

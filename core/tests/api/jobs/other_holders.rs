@@ -220,6 +220,14 @@ async fn cached_string_under_the_name_is_an_error() {
         ("payment_confirmed_by_bank", Some(HOUR)),
         ("2027-01-05T10:00:00.123456Z", Some(HOUR)),
         ("https://example.com/orders/42", Some(HOUR)),
+        (
+            "https://cdn.example.com/4f3a9c1e77b24d0aa1/42.pdf",
+            Some(HOUR),
+        ),
+        ("PaymentAuthorized", Some(HOUR)),
+        ("PendingApproval2027", Some(HOUR)),
+        ("1736098654123456", Some(HOUR)),
+        ("20270105T173734Z", Some(HOUR)),
         (UUID, None),
         (UUID, Some(48 * HOUR)),
     ] {

@@ -52,6 +52,22 @@ async fn release_succeeds_after_an_outcome_and_for_an_inner_guard() {
 }
 
 #[tokio::test]
+async fn only_the_first_guard_can_leave_its_success_to_a_later_release() {
+    for is_first in [true, false] {
+        let job = client("nested").once(is_first.to_string(), HOUR);
+        let outer = job.begin(()).await.expect("free").expect("not done");
+        let inner = outer.reenter().expect("held");
+        let (early, late) = match is_first {
+            true => (outer, inner),
+            false => (inner, outer),
+        };
+        early.complete().await.expect("held");
+        assert_eq!(late.release().await.is_ok(), is_first);
+        assert_eq!(job.is_done().await.expect("open"), is_first);
+    }
+}
+
+#[tokio::test]
 async fn release_only_frees_the_lock_of_a_mutex_ticket() {
     let client = client("ticket");
     let ticket = client.mutex("a").publish((), send).await;
@@ -87,9 +103,8 @@ async fn missing_id_cannot_be_run_published_or_recorded() {
     ] {
         assert_eq!(error.expect(field).field(), Some(field));
     }
-    // A stored job can have such a name.
-    assert!(!job.is_done().await.expect("accepts the name"));
-    assert!(guard.start_fence(fence.done("account:None")).is_ok());
+    assert!(!job.is_done().await.expect("a stored job can have the name"));
+    assert!(guard.start_fence(fence.done("account:None")).is_err());
 }
 
 #[test]

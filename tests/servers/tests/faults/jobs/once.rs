@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::types::{Keys, TicketId};
 use quorlock::ErrorKind;
+use quorlock::testing::types::{Keys, TicketId};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{Decision, Rule, Server, ServerKind, Servers, Service, eventually};
 
