@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 COST = {
     # Adopt the ticket, release the lock with the completion record, and delete the ticket.
-    # Reading and deleting the crash record adds two commands, but no round trip.
-    "lock commands": 5,
+    # Reading and deleting the crash record, and reading the forwarding record, add no round trip.
+    "lock commands": 6,
     # start_attempt and record_result.
     "SQL round trips": 2,
     "new connections": 0,

@@ -38,7 +38,7 @@ const deliver = (amount) => webhook({ id: 'resent', amount }).catch((error) => e
 const statuses = [await deliver(-1), await deliver(10), await deliver(10)]
 const inProgress = await client.once('event:busy', 60_000).begin()
 for (waitMs of [0, 100]) statuses.push(await webhook({ id: 'busy', amount: 10 }))
-await inProgress.release()
+await inProgress.complete()
 // Hide the record on the lock server, as if the process had crashed after its commit.
 const once = client.once.bind(client)
 client.once = (name, retentionMs) => once(`forgotten:${name}`, retentionMs)

@@ -69,8 +69,8 @@ impl Once {
 async fn forget(engine: &Arc<Engine>, keys: Keys, options: LeaseOptions) -> Result<bool> {
     let options = LeaseOptions {
         once_retention_ms: None,
-        // A publisher waits for another publisher. With an ordinary holder, it would drop its job as a duplicate.
-        is_publisher: !engine.env.bugs.has(InjectedBug::ForgetAsOrdinaryHolder),
+        // A publisher waits for another publisher. Version 1.6 would drop its job for an ordinary holder.
+        is_publisher: true,
         renew: true,
         renewals_max: u32::MAX,
         hold_max: options.hold_max.max(HOLD_MAX),

@@ -177,7 +177,8 @@ async fn runs_behind_a_backlog(kind: &str, hops: usize) -> bool {
             }
             queue.push_back((Instant::now() + wait, ticket));
         }
-        while let Some((_, ticket)) = queue.pop_front_if(|(due, _)| *due <= Instant::now()) {
+        while queue.front().is_some_and(|(due, _)| *due <= Instant::now()) {
+            let (_, ticket) = queue.pop_front().expect("has a front");
             let work = async |_: &Guard| Ok::<_, Error>(());
             match client.handle(&ticket, AcquireOptions::new(), work).await {
                 Ok(ran) => return ran.is_some(),

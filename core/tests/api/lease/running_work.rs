@@ -22,25 +22,24 @@ async fn is_held(client: &Client, name: &str) -> bool {
     client.inspect(name).await.expect("open").holder.is_some()
 }
 
+type Work<'a> = &'a mut dyn FnMut(&blocking::Guard) -> Result<(), Error>;
+
 /// A wrapper that runs a function under the lock `a`.
-type Wrapper = fn(&blocking::Client, &mut dyn FnMut(&blocking::Guard));
+type Wrapper = fn(&blocking::Client, Work<'_>);
 
 const WRAPPERS: [(&str, Wrapper); 4] = [
     ("using", |client, work| {
         drop(client.mutex("a").using((), work))
     }),
     ("once", |client, work| {
-        let work = |guard: &blocking::Guard| Ok::<_, Error>(work(guard));
-        drop(client.once("a", HOUR).run((), work));
+        drop(client.once("a", HOUR).run((), work))
     }),
     ("schedule", |client, work| {
-        let work = |guard: &blocking::Guard, _| Ok::<_, Error>(work(guard));
-        drop(client.schedule("a").run_now((), work));
+        drop(client.schedule("a").run_now((), |guard, _| work(guard)))
     }),
     ("handle", |client, work| {
         let guard = client.mutex("a").acquire(()).expect("free");
-        let ticket = guard.detach().expect("held");
-        drop(client.handle(&ticket, (), |guard| Ok::<_, Error>(work(guard))));
+        drop(client.handle(&guard.detach().expect("held"), (), work));
     }),
 ];
 
@@ -56,6 +55,7 @@ async fn close_reports_the_loss_and_keeps_the_lock_until_the_function_ends() {
                 started.send(()).expect("the test waits");
                 may_finish.recv().expect("the test continues");
                 assert_eq!(guard.loss(), Some(Loss::Closed));
+                Ok(())
             });
         });
         has_started.recv().expect("the work starts");
@@ -80,6 +80,7 @@ fn close_inside_the_function_does_not_wait_for_it() {
         thread::spawn(move || {
             wrapper(&client, &mut |_| {
                 closed.send(client.close(HOUR)).expect("the test waits");
+                Ok(())
             });
         });
         let is_finished = result.recv_timeout(HANG_TIMEOUT).expect(name);

@@ -219,8 +219,11 @@ impl Deployment<'_> {
             // Dropping a guard does not complete a run-once job.
             drop(job.guard);
             let next = job.rival_type.acquire(&newcomer, &job.name, TIMEOUT);
-            next.and_then(|guard| guard.release())
-                .map_err(|error| format!("{} is unusable after its job: {error}", job.name))?;
+            next.and_then(|guard| match guard.is_once() {
+                true => guard.complete(),
+                false => guard.release().map(drop),
+            })
+            .map_err(|error| format!("{} is unusable after its job: {error}", job.name))?;
         }
         report.count(case);
         Ok(())
