@@ -7,7 +7,6 @@ would be renewed until the garbage collector finds the response. Flask closes th
 from __future__ import annotations
 
 import contextlib
-import functools
 from typing import TYPE_CHECKING, Any
 
 from quorlock._results._generators import LockedAsyncGenerator, LockedGenerator
@@ -18,20 +17,21 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 _BODIES = "_quorlock_bodies"
+_subclasses: dict[type[Any], type[Any]] = {}
 
 
 def stop_with_response(response: Any, body: object) -> None:
     """Makes `response` stop `body` when sending ends, by changing its class to a subclass."""
     if not isinstance(body, (LockedGenerator, LockedAsyncGenerator)):
         return
-    attributes = vars(response)
-    if _BODIES not in attributes:
-        response.__class__ = _stopping(response.__class__)
+    if not hasattr(response, _BODIES):
+        kind = response.__class__
+        response.__class__ = _subclasses.get(kind) or _subclasses.setdefault(kind, _stopping(kind))
+        setattr(response, _BODIES, [])
     # Middleware can replace the body, and nested locked functions each wrap it.
-    attributes.setdefault(_BODIES, []).append(body)
+    getattr(response, _BODIES).append(body)
 
 
-@functools.cache
 def _stopping(kind: type[Any]) -> type[Any]:
     async def call(response: Any, *args: Any, **kwargs: Any) -> Any:
         try:
@@ -51,7 +51,7 @@ def _stopping(kind: type[Any]) -> type[Any]:
         try:
             kind.close(response)
         finally:
-            for body in vars(response)[_BODIES]:
+            for body in getattr(response, _BODIES):
                 if isinstance(body, LockedGenerator):
                     body.stop()
 
@@ -62,6 +62,6 @@ def _stopping(kind: type[Any]) -> type[Any]:
 
 async def _stop_async(response: Any) -> None:
     async with contextlib.AsyncExitStack() as stack:
-        for body in reversed(vars(response)[_BODIES]):
+        for body in reversed(getattr(response, _BODIES)):
             if isinstance(body, LockedAsyncGenerator):
                 stack.push_async_callback(body.stop)
