@@ -151,7 +151,7 @@ fn is_random_token(value: &[u8]) -> bool {
         let is_hex = (part.iter()).all(|byte| byte.is_ascii_hexdigit() || *byte == b'-');
         // Random Base64 changes between capital and other characters far more often than words do.
         let is_change = |pair: &&[u8]| pair[0].is_ascii_uppercase() != pair[1].is_ascii_uppercase();
-        let is_base64 = part.len() >= 20 && part.windows(2).filter(is_change).count() >= 4;
+        let is_base64 = part.len() >= 16 && part.windows(2).filter(is_change).count() >= 4;
         let is_mixed = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
         let is_dense = part.len() >= 20 && (is_mixed || part.iter().all(u8::is_ascii_alphanumeric));
         let has_digit = has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic);
