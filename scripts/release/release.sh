@@ -52,7 +52,9 @@ build() { # platform target oldest policy
     rust_for "$target"
     CARGO_ENCODED_RUSTFLAGS=$(without_folders "${flags[@]}")
     export CARGO_ENCODED_RUSTFLAGS
-    cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}"
+    # An optimized build mostly uses one core, so the wheels are built at the same time.
+    cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}" &
+    local libraries=$!
 
     # maturin passes other linker flags, so a shared directory would make each of the two builds invalidate the other.
     CARGO_TARGET_DIR=$root/target/release-wheels
@@ -60,7 +62,7 @@ build() { # platform target oldest policy
     mkdir -p "$CARGO_TARGET_DIR"
     python3 scripts/release/sbom.py quorlock-python "$target" pkg:pypi/quorlock >"$sbom"
     # This function runs in a subshell, so the file is removed before the source distribution is packed.
-    trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"' EXIT
+    trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"; wait' EXIT
     cp target/notices/bindings-python/LICENSE-THIRD-PARTY bindings-python
     local maturin=(maturin build --release --strip --locked --target "$target" --sbom-include "$sbom" --out "$packages")
     if [[ $platform == win32-* ]]; then
@@ -77,6 +79,7 @@ build() { # platform target oldest policy
         done
     fi
     "${maturin[@]}"
+    wait "$libraries"
 }
 
 # A full build starts empty, so that no package of another version remains.
