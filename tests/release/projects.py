@@ -38,7 +38,7 @@ class Result:
 
 
 class Project:
-    """A copy of `commit`, or of the working tree if `commit` is `None`."""
+    """A copy of `commit` with `corrections.patch`, or of the working tree if `commit` is `None`."""
 
     def __init__(self, directory: Path, commit: str | None) -> None:
         self.directory = directory
@@ -48,6 +48,8 @@ class Project:
         if commit:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
             subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+            correct = ["git", "apply", "--allow-empty", str(HERE / "corrections.patch")]
+            subprocess.run(correct, cwd=directory, check=True)
         else:
             listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
             for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):
