@@ -52,6 +52,8 @@ build() { # platform target oldest policy
     rust_for "$target"
     CARGO_ENCODED_RUSTFLAGS=$(without_folders "${flags[@]}")
     export CARGO_ENCODED_RUSTFLAGS
+    # This function runs in a subshell, so the copied notices are removed before the source distribution is packed.
+    trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"; wait' EXIT
     # An optimized build mostly uses one core, so the wheels are built at the same time.
     cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}" &
     local libraries=$!
@@ -61,8 +63,6 @@ build() { # platform target oldest policy
     local sbom=$CARGO_TARGET_DIR/sbom.cdx.json python
     mkdir -p "$CARGO_TARGET_DIR"
     python3 scripts/release/sbom.py quorlock-python "$target" pkg:pypi/quorlock >"$sbom"
-    # This function runs in a subshell, so the file is removed before the source distribution is packed.
-    trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"; wait' EXIT
     cp target/notices/bindings-python/LICENSE-THIRD-PARTY bindings-python
     local maturin=(maturin build --release --strip --locked --target "$target" --sbom-include "$sbom" --out "$packages")
     if [[ $platform == win32-* ]]; then
