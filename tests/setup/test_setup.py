@@ -15,7 +15,7 @@ PAYMENTS_TOOLS = ".venv/.payments-tools-ready"
 
 PYTHON = r"""
 case "$*" in
---version) echo 'Python 3.14.0' ;;
+--version) echo 'Python 3.15.0' ;;
 *ensurepip*) [ -z "$NO_VENV" ] ;;
 '-m venv .venv') mkdir -p .venv/bin && ln -s "$0" .venv/bin/python3 && cp "$0" .venv/bin/pip ;;
 *--target*)
@@ -133,9 +133,9 @@ def test_all_missing_prerequisites_are_listed_before_the_build(machine: Machine,
     [
         ("node", "v25.9.0", False),
         ("node", "v26.0.0", True),
-        ("python3", "Python 3.13.9", False),
-        ("python3", "Python 3.14.0", True),
+        ("python3", "Python 3.14.9", False),
         ("python3", "Python 3.15.0", True),
+        ("python3", "Python 3.16.0", True),
         ("cargo", "cargo 1.99.0", False),
         ("cargo", "cargo 1.100.0", True),
     ],
@@ -322,8 +322,8 @@ def test_environment_follows_the_clone_and_the_python_version(machine: Machine) 
     machine.clone = machine.clone.rename(machine.clone.with_name("moved"))
     assert "creating .venv" in machine.make("setup")
     assert "creating .venv" not in machine.make("setup")
-    machine.fake("python3", PYTHON.replace("3.14.0", "3.15.0"))
-    assert "creating .venv with Python 3.15" in machine.make("setup")
+    machine.fake("python3", PYTHON.replace("3.15.0", "3.16.0"))
+    assert "creating .venv with Python 3.16" in machine.make("setup")
 
 
 @pytest.mark.parametrize(("target", "role"), [("setup", "VALKEY"), ("install-servers", "REDIS62")])
@@ -334,7 +334,7 @@ def test_mistyped_server_variable_is_rejected(machine: Machine, target: str, rol
 
 def test_partly_installed_package_is_installed_again(machine: Machine) -> None:
     machine.make(PAYMENTS_TOOLS, succeeds=False, INTERRUPT="1")
-    packages = machine.clone / ".venv/lib/python3.14/site-packages"
+    packages = machine.clone / ".venv/lib/python3.15/site-packages"
     for name in ("partial", "complete"):
         (packages / f"{name}.dist-info").mkdir(parents=True)
     (packages / "complete.dist-info/INSTALLER").touch()

@@ -135,7 +135,7 @@ def test_pickles_are_read_and_written_as_they_were() -> None:
     ticket, error = (base64.b64decode(row["pickle"]) for row in TABLES["pickles"])
     text = TABLES["tickets"][0]["text"]
     assert pickle.loads(ticket) == Ticket.decode(text)
-    # Python 3.14 writes fewer unused memo entries. `optimize` removes only those entries.
+    # The stored pickle has more unused memo entries. `optimize` removes only those entries.
     assert pickletools.optimize(pickle.dumps(Ticket.decode(text), 2)) == pickletools.optimize(ticket)
     read = pickle.loads(error)
     assert isinstance(read, LockTimeoutError)
