@@ -17,7 +17,7 @@ CHANGELOG = (Path(__file__).resolve().parents[2] / "CHANGELOG.md").read_text()
 Item = tuple[str, ...]
 
 
-def step_heads(language: str, changelog: str = CHANGELOG) -> list[str]:
+def step_heads(language: str, changelog: str) -> list[str]:
     """Returns the part of each of the language's steps that names what the step affects."""
     section = changelog.split("\n## ")[1]
     heads = re.findall(rf"^\| {re.escape(language)} \|([^|]*)", section, re.MULTILINE)
@@ -27,7 +27,7 @@ def step_heads(language: str, changelog: str = CHANGELOG) -> list[str]:
     return heads
 
 
-def named_items(language: str, changelog: str = CHANGELOG) -> set[Item]:
+def named_items(language: str, changelog: str) -> set[Item]:
     """Returns the names in each code span of the language's steps."""
     spans = re.findall(r"`([^`]+)`", " ".join(step_heads(language, changelog)))
     return {tuple(re.findall(r"\w+", span)) for span in spans}
