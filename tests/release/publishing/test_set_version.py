@@ -100,15 +100,15 @@ def test_next_version_records_the_release(copy: Path) -> None:
 
 def test_invalid_input_changes_nothing(copy: Path) -> None:
     """The number of an earlier release is also invalid."""
-    for arguments in ("v2.0.0", "2.0", "2.00.0", "2.0.0rc1", "9.0.0", "2.0.0 --repository locks"):
+    for arguments in ("v3.0.0", "3.0", "3.00.0", "3.0.0rc1", "9.0.0", "3.0.0 --repository locks"):
         assert set_version(copy, *arguments.split()) != 0, arguments
     assert git(copy, "diff", "--name-only") == []
 
 
 def test_numbers_of_earlier_builds_are_rejected(copy: Path) -> None:
     """The changelog does not list these versions."""
-    for arguments in ("0.1.0", "1.0.0", "1.6.0", "1.10.0", "1.6.0-rc.1", "1.6.0 --unreleased"):
+    for arguments in ("0.1.0", "1.10.0", "2.0.0", "2.0.1", "2.0.0-rc.1", "2.0.0 --unreleased"):
         assert set_version(copy, *arguments.split()) != 0, arguments
     assert git(copy, "diff", "--name-only") == []
-    for version in ("2.0.0-rc.1", "2.0.0", "10.0.0"):
+    for version in ("2.1.0-rc.1", "2.1.0", "10.0.0"):
         assert set_version(copy, version, "--unreleased") == 0, version
