@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the packages of an earlier commit for this machine, with the Cargo profile that the commit used for its packages:
-# package-commit.sh COMMIT node|python|c. Prints the directory of the packages. Only the first call takes minutes.
+# Builds the packages of an earlier commit for this machine: package-commit.sh COMMIT node|python|c
+# Prints the directory of the packages. Only the first call takes minutes.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 root=$PWD language=$2
@@ -12,33 +12,25 @@ node_packages() {
     npm ci --silent --ignore-scripts --include=dev --no-audit --no-fund
     export PATH=$source/node_modules/.bin:$PATH
     cd bindings-node
-    if [[ -e scripts/pack.mjs ]]; then
-        mkdir -p ../target/node-types
-        NAPI_TYPE_DEF_TMP_FOLDER=$source/target/node-types cargo build --quiet --locked --profile "$profile" -p quorlock-node
-        node scripts/native.mjs "$CARGO_BUILD_TARGET/$profile"
-        node scripts/build.mjs
-        local platform
-        platform=$(node -p '`${process.platform}-${process.arch}${process.platform === "linux" ? "-gnu" : ""}`')
-        node scripts/pack.mjs "$unfinished" native "$platform" native/quorlock.node
-        node scripts/pack.mjs "$unfinished" main "$platform"
-    else
-        # Commits without pack.mjs build with the napi command, whose loader also finds the addon in the main package.
-        npm run --silent build:native -- --profile "$profile"
-        node scripts/build.mjs
-        npm pkg set 'files[]=native'
-        npm pack --silent --ignore-scripts --pack-destination "$unfinished"
-    fi
+    mkdir -p ../target/node-types
+    NAPI_TYPE_DEF_TMP_FOLDER=$source/target/node-types cargo build --quiet --locked --release -p quorlock-node
+    node scripts/native.mjs "$CARGO_BUILD_TARGET/release"
+    node scripts/build.mjs
+    local platform
+    platform=$(node -p '`${process.platform}-${process.arch}${process.platform === "linux" ? "-gnu" : ""}`')
+    node scripts/pack.mjs "$unfinished" native "$platform" native/quorlock.node
+    node scripts/pack.mjs "$unfinished" main "$platform"
 }
 
 python_packages() {
     cd bindings-python
-    "$root/.venv/bin/maturin" build --quiet --locked --profile "$profile" --compatibility linux \
+    "$root/.venv/bin/maturin" build --quiet --locked --release --compatibility linux \
         --interpreter "$root/.venv/bin/python3" --out "$unfinished"
 }
 
 c_packages() {
-    cargo build --quiet --locked --profile "$profile" -p quorlock-c
-    local built=target/$CARGO_BUILD_TARGET/$profile
+    cargo build --quiet --locked --release -p quorlock-c
+    local built=target/$CARGO_BUILD_TARGET/release
     DESTDIR=$source/target/installed PREFIX=/libquorlock bash bindings-c/install/install.sh "$built"/libquorlock.{so,a}
     tar -czf "$unfinished/libquorlock.tar.gz" -C target/installed libquorlock
 }
@@ -48,8 +40,6 @@ if [[ ! -d $packages ]]; then
     unfinished=$packages.unfinished
     rm -rf "$unfinished"
     mkdir -p "$unfinished"
-    profile=release
-    if grep -q '^\[profile.small\]' "$source/Cargo.toml"; then profile=small; fi
     # The languages of a commit share compiled dependencies. Commits do not share a target directory, because Cargo
     # compares modification times and could mistake the engine of one commit for the engine of another.
     CARGO_BUILD_TARGET=$(rustc -vV | sed -n 's/^host: //p')
