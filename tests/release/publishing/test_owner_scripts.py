@@ -124,10 +124,14 @@ def test_release_runs_every_check_that_the_support_page_cites(clone: Sandbox) ->
     (clone.home / ".ci").mkdir()
     (clone.home / ".ci/run").symlink_to(clone.home / "bin/make")
     assert clone.run(*CHECK, fails=True) == "", "a required program is missing"
-    for tool in ("mvn", "cmake", "aarch64-linux-gnu-strip", "prometheus", "valgrind"):
+    behaviour = clone.run(*CHECK, "behaviour").split()
+    assert "simulate" in behaviour
+    assert "release" not in behaviour
+    for tool in ("cmake", "aarch64-linux-gnu-strip", "prometheus", "valgrind"):
         clone.stub(tool, "")
     first, *steps = clone.run(*CHECK).split()
     assert first == "--all"
+    assert [first, *steps][: len(behaviour)] == behaviour
     assert set(steps) <= targets("docs/internals/releasing.md")
     files = (".ci/run", ".github/workflows/ci.yml", ".github/workflows/release.yml")
     automatic = re.sub(r"#.*", "", "".join((ROOT / file).read_text() for file in files))
