@@ -104,7 +104,7 @@ def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(cl
         ({"dialect": None}, "fence.dialect"),
         ({"dialect": "sqlite", "done": ""}, "fence.done"),
         ({"dialect": "sqlite", "done": "a", "unless_done": "b"}, "fence.unless_done"),
-        ({"dialect": "sqlite", "snapshot": "warn"}, "fence.snapshot"),
+        ({"dialect": "sqlite", "snapshot": "lenient"}, "fence.snapshot"),
         ({"dialect": "sqlite", "done": 42}, "fence.done"),
         ({"dialect": "sqlite", "done": "x" * 1025}, "fence.done"),
     ],

@@ -405,7 +405,7 @@ static void fence_stops_at_a_database_error_and_explains_it(void) {
     db = (database){ "<=> @quorlock", "1690 valor fuera de rango", 0 };
     EXPECT(QUORLOCK_CONTENDED, quorlock_guard_fence(guard, "mysql", NULL, run_sql, &db));
     OK(quorlock_guard_fence_with(guard, "mysql", NULL, NULL, "off", run_sql, &db));
-    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_guard_fence_with(guard, "mysql", NULL, NULL, "warn", run_sql, &db));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_guard_fence_with(guard, "mysql", NULL, NULL, "lax", run_sql, &db));
     db = (database){ "quorlock_done", "database is locked", 0 };
     EXPECT(QUORLOCK_CANCELLED, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
     OK(quorlock_guard_free(guard));

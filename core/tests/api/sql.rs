@@ -117,7 +117,7 @@ fn stale_token_is_not_reported_as_done_if_its_error_arrives_late() {
 fn mysql_fence_rejects_an_outdated_snapshot_by_default() {
     let kind = error_after(&guard("snapshot"), Dialect::Mysql, "<=>", "ERROR 1690");
     assert_eq!(kind, ErrorKind::Contended);
-    assert!("warn".parse::<SnapshotCheck>().is_err());
+    assert!("lenient".parse::<SnapshotCheck>().is_err());
 }
 
 #[test]
