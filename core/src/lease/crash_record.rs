@@ -18,7 +18,7 @@ impl Lease {
         }
         let (nodes, keys) = (self.nodes(), &self.held.keys);
         record_run(&nodes, keys, &self.options, self.expiry_reset());
-        self.has_crash_record.store(true, Ordering::Release);
+        self.job.has_crash_record.store(true, Ordering::Release);
         if !nodes.has_written_all(keys) {
             // Let the drivers of busy connections write the record, because the job can kill the process immediately.
             yield_now().await;
@@ -38,7 +38,7 @@ impl Lease {
     /// Deletes the record of [`Lease::write_crash_record`]. Call this before another worker can get the lock.
     pub(super) fn clear_crash_record(&self) {
         let bugs = &self.context.nodes.env.bugs;
-        if self.has_crash_record.swap(false, Ordering::AcqRel)
+        if self.job.has_crash_record.swap(false, Ordering::AcqRel)
             && !bugs.has(InjectedBug::EndedRunCountsAsCrash)
         {
             clear_crashes(&self.nodes(), &self.held.keys);
@@ -50,7 +50,7 @@ impl LeaseContext {
     /// Makes the running jobs count as crashed, even if their locks are released afterwards.
     pub(crate) fn keep_crash_records(&self) {
         for lease in self.leases.all() {
-            lease.has_crash_record.store(false, Ordering::Release);
+            lease.job.has_crash_record.store(false, Ordering::Release);
         }
     }
 }

@@ -21,13 +21,13 @@ impl Lease {
     pub(crate) fn begin_delivery(&self) {
         if self.options.keep_queued.is_some() {
             let env = &self.context.nodes.env;
-            self.kept_owner.get_or_init(|| env.fresh_token());
+            self.job.kept_owner.get_or_init(|| env.fresh_token());
         }
     }
 
     /// Returns the ticket that gets the lock of this abandoned lease, or `None` if the lock must be released.
     pub(super) fn kept_ticket(&self, was_held: bool) -> Option<Ticket> {
-        let (owner, ttl) = self.kept_owner.get().zip(self.options.keep_queued)?;
+        let (owner, ttl) = self.job.kept_owner.get().zip(self.options.keep_queued)?;
         // After other losses, the ticket could remain on a minority of the nodes, or would undo a break.
         let has_keys = was_held || self.status() == LeaseStatus::Lost(Loss::HoldLimit);
         let id = TicketId::kept_by(owner);
@@ -57,7 +57,7 @@ impl Lease {
         }
         if let Some(own) = &held.ticket {
             let previous = TicketId::kept_by(&own.from);
-            if self.taken_over.get() == Some(&previous) {
+            if self.job.taken_over.get() == Some(&previous) {
                 // Delete the previous kept ticket's keys, or each redelivery would use more memory for an hour.
                 clear_displaced(&nodes, keys, &previous);
                 self.spend(previous, ttl.max(Ttl::MINUTE).as_millis());

@@ -22,34 +22,29 @@ const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl Lease {
-    /// Makes the end of this lease the end of `run`.
-    pub(crate) fn start_run(&self, run: Run) {
-        locked(&self.state).run = Some(Box::new(run));
-    }
-
-    /// Sets whether reaching `hold_max` is a failure of this lease's run. Otherwise, it interrupts the run.
-    pub(crate) fn set_fails_at_hold_max(&self, fails: bool) {
-        if let Some(run) = &mut locked(&self.state).run {
-            run.fails_at_hold_max = fails;
-        }
-    }
-
     /// Records a job that has reached `hold_max` as failed, because every replica would reach that limit in turn.
     /// Does not wait for the release, which a hung job never sends.
-    pub(super) fn time_out_run(&self, state: &mut State) {
+    pub(super) fn time_out_run(&self, state: &State) {
         let env = &self.context.nodes.env;
-        let Some(run) = state.run.as_mut().filter(|run| run.fails_at_hold_max) else {
+        let Some(run) = self.job.run().filter(|run| run.fails_at_hold_max) else {
             return;
         };
         if env.bugs.has(InjectedBug::TimedOutRunRepeated) {
             return;
         }
-        if !std::mem::replace(&mut run.has_failed, true) {
+        if self.job.fail_run() {
             self.context.events.firing_failed();
         }
         let change = run.end(RunState::Failed, env.now());
-        run.timeout = Some(change.clone());
-        let mark_ms = self.options.once_retention_ms.filter(|_| run.writes_mark());
+        self.job.set_timeout(change.clone());
+        let failed = Run {
+            has_failed: true,
+            ..*run
+        };
+        let mark_ms = self
+            .options
+            .once_retention_ms
+            .filter(|_| failed.writes_mark());
         let (context, nodes) = (Arc::clone(&self.context), Arc::clone(state.nodes.nodes()));
         let (keys, mark) = (self.held.keys.clone(), self.options.done_mark());
         env.spawn(async move {
@@ -66,10 +61,8 @@ impl Lease {
 
     /// Notes that the job of this lease's run has failed. Does nothing for other leases, or after the release.
     pub(crate) fn mark_failed(&self) {
-        let mut state = locked(&self.state);
-        let is_open = state.end.is_none();
-        if let Some(run) = state.run.as_mut().filter(|run| is_open && !run.has_failed) {
-            run.has_failed = true;
+        let state = locked(&self.state);
+        if state.end.is_none() && self.job.fail_run() {
             self.context.events.firing_failed();
         }
     }
@@ -79,7 +72,7 @@ impl Lease {
     /// After an error, the firing must get no mark.
     pub(super) async fn record_failure(&self) -> Result<()> {
         let env = &self.context.nodes.env;
-        let Some(run) = locked(&self.state).run.clone() else {
+        let Some(run) = self.job.run() else {
             return Ok(());
         };
         if !run.has_failed || env.bugs.has(InjectedBug::FailureNotConfirmed) {
@@ -88,7 +81,7 @@ impl Lease {
         let change = run.end(RunState::Failed, env.now());
         let deadline = Instant::now() + self.remaining();
         // The release of a lost firing writes no mark, unless the job had finished first.
-        while self.is_held() || locked(&self.state).has_late_loss {
+        while self.is_held() || self.job.has_late_loss() {
             let nodes = self.nodes();
             match exchange_history(&nodes, &self.held.keys, &change).await {
                 Err(failure) if failure.permanent => break,
@@ -114,7 +107,7 @@ impl Lease {
             (None, true, false) => {
                 let success = run.end(RunState::Succeeded, now);
                 if !bugs.has(InjectedBug::SuccessSentOnce) {
-                    locked(&self.state).success = Some(Box::new(success.clone()));
+                    self.job.set_unconfirmed_success(Some(success.clone()));
                 }
                 success
             }
@@ -129,13 +122,13 @@ impl Lease {
     /// Repeats the success that [`Lease::report_end`] has sent, until a majority confirms it. The release does not wait
     /// for this, because a success needs no order with the completion mark.
     pub(super) fn store_success(self: &Arc<Self>) {
-        let Some(change) = locked(&self.state).success.clone() else {
+        let Some(change) = self.job.unconfirmed_success() else {
             return;
         };
         let lease = Arc::clone(self);
         self.context.nodes.env.spawn(async move {
             store(&lease.context, &lease.nodes(), &lease.held.keys, &change).await;
-            locked(&lease.state).success = None;
+            lease.job.set_unconfirmed_success(None);
             lease.changed.notify_waiters();
         });
     }
@@ -144,7 +137,7 @@ impl Lease {
     pub(crate) async fn wait_for_success(&self, deadline: Instant) {
         loop {
             let changed = self.changed.notified();
-            let is_stored = locked(&self.state).success.is_none();
+            let is_stored = self.job.unconfirmed_success().is_none();
             if is_stored || timeout_at(deadline, changed).await.is_err() {
                 return;
             }

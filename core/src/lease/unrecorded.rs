@@ -5,7 +5,6 @@
 //! wait also cover a client that the application has dropped.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::ThreadId;
 
 use futures_util::FutureExt;
@@ -40,15 +39,10 @@ impl Lease {
         }));
     }
 
-    /// Makes the release wait for the job's record if too few nodes confirm the release.
-    pub(crate) fn await_record_at_release(&self) {
-        self.awaits_record.store(true, Ordering::Relaxed);
-    }
-
     /// Returns the end of the wait for the record, or `None` if the lease has no job. Call this before the release.
     pub(super) fn record_deadline(&self) -> Option<Instant> {
         let is_job = self.held.ticket.is_some() && self.options.firing_ms.is_none();
-        let limit = match self.awaits_record.load(Ordering::Relaxed) {
+        let limit = match self.job.awaits_record() {
             true => Ttl::MINUTE.as_duration(),
             false => DEFAULT_CLOSE_TIMEOUT,
         };
@@ -68,7 +62,7 @@ impl Lease {
         };
         let record = PendingRecord::new(&self.held.keys, spent, deadline);
         let is_denied = released.is_record_denied(&nodes);
-        if !is_denied && !self.awaits_record.load(Ordering::Relaxed) {
+        if !is_denied && !self.job.awaits_record() {
             let mut pending = locked(&self.context.pending_records);
             pending.retain(|earlier| !earlier.is_overdue());
             pending.push(record);

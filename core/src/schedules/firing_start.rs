@@ -363,7 +363,7 @@ impl Start {
                 remove: history.obsolete(oldest_ms),
                 ..HistoryChange::add(start.clone(), self.history_ms())
             };
-            guard.lease().start_run(Run {
+            guard.lease().job.start_run(Run {
                 start: start.clone(),
                 started: engine.env.now(),
                 history_ms: self.history_ms(),
@@ -396,7 +396,7 @@ impl Start {
             once::record_early(engine, guard, self.mark_ms).await?;
         }
         warn_if_taken_over(engine, &self.keys, plan, history);
-        guard.lease().set_fails_at_hold_max(true);
+        guard.lease().job.set_fails_at_hold_max(true);
         Ok(true)
     }
 
