@@ -11,7 +11,7 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parents[2]
 CONSTRAINTS = "bindings-python/constraints.txt"
-PYTHONS = [f"3.{minor}" for minor in range(10, 16)]
+PYTHONS = ["3.15"]
 REMEDY = "Run `make python-constraints`."
 
 

@@ -148,7 +148,7 @@ export const TOOLS = [
   },
   {
     name: 'pnpm',
-    packages: ['pnpm@12.31.0'],
+    packages: ['pnpm@12.32.0'],
     files: {
       'package.json': '{ "private": true }',
       'pnpm-workspace.yaml': 'storeDir: .store\noverrides: NATIVES\n',
@@ -188,7 +188,7 @@ export const TOOLS = [
   },
   {
     name: 'Deno',
-    packages: ['deno@2.9.10'],
+    packages: ['deno@2.9.11'],
     ways: [
       { line: '--allow-ffi --allow-sys', run: 'deno run LINE program.mjs' },
       // As WebAssembly.
@@ -198,7 +198,7 @@ export const TOOLS = [
   },
   {
     name: 'Wrangler',
-    packages: ['wrangler@4.178.0'],
+    packages: ['wrangler@4.180.0'],
     ways: [],
     worker: 'wrangler dev --local --ip 127.0.0.1 --port $PORT --inspector-port 0',
   },
