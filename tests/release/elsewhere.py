@@ -50,7 +50,7 @@ SYSTEMS = {
     "linux-arm64-gnu": System(
         arch="arm64",
         suite="forky",
-        debian=["libatomic1", "libstdc++6", "python3"],
+        debian=["libatomic1", "libstdc++6", "python3.15"],
         node="linux-arm64",
         target="aarch64-linux-gnu.2.17",
         wheel="manylinux_2_17_aarch64",
@@ -96,12 +96,12 @@ def try_out(platform: str, packages: Path, url: str, work: Path) -> None:
     if system.wheel is None:
         say("a ticket of the command's", *starts, program, "adopt.cjs", url, detached())
     else:
-        python: list[str | Path] = [for_musl()] if system.loader else [root / "usr/bin/python3"]
+        python: list[str | Path] = [for_musl()] if system.loader else [root / "usr/bin/python3.15"]
         install = [*python, pip(), "install"]
         if emulator:
             # An emulated pip would take a minute, so this machine's is told what the system is.
             python = [*emulator, *python]
-            named = ["--implementation", "cp", "--python-version", "3.14", "--platform", system.wheel]
+            named = ["--implementation", "cp", "--python-version", "3.15", "--platform", system.wheel]
             install = [sys.executable, "-m", "pip", "install", *named]
         said, ticket = try_wheel(install, python, packages, url, detached, work)
         print(f"{platform}, a ticket of the command's: {said}", flush=True)
