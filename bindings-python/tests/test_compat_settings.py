@@ -42,14 +42,14 @@ def server() -> Iterator[Server]:
 
 
 @pytest.fixture(scope="module")
-def sentinel(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def sentinel_server(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     file = tmp_path_factory.mktemp("sentinel") / "sentinel.conf"
     file.write_text(
         f'requirepass "{PASSWORD}"\nuser watcher on >other +@all ~* &*\n'
         f"sentinel monitor main 127.0.0.1 {server.port} 1\n"
     )
-    with contextlib.closing(Server(VALKEY, str(file), "--sentinel", password=PASSWORD)) as sentinel:
-        yield sentinel
+    with contextlib.closing(Server(VALKEY, str(file), "--sentinel", password=PASSWORD)) as started:
+        yield started
 
 
 @pytest.fixture(scope="module")
@@ -112,10 +112,10 @@ def use(make: Callable[[], Any], *names: str) -> None:
 
 
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_sentinels_with_credentials(library: str, sentinel: Server) -> None:
+def test_sentinels_with_credentials(library: str, sentinel_server: Server) -> None:
     login = {"username": "watcher", "password": "other"} if "." in library else {"password": PASSWORD}
     kind = importlib.import_module(f"{library}.sentinel").Sentinel
-    sentinels = kind([("127.0.0.1", sentinel.port)], sentinel_kwargs=login)
+    sentinels = kind([("127.0.0.1", sentinel_server.port)], sentinel_kwargs=login)
     use(lambda: sentinels.master_for("main", db=2, username="app", password="secret"), "a")
 
 
