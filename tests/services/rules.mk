@@ -32,6 +32,7 @@ $(SERVICES)/.ready: tests/services/packages.txt
 	@touch $@
 
 # MySQL has a separate environment, because it needs different library versions from the other services.
+# 8.4 is the newest long-term support release on conda-forge.
 $(MYSQL)/.ready: | $(SERVICES)/.ready
 	rm -rf $(MYSQL)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(MYSQL)" --override-channels --channel conda-forge mysql-server=8.4
@@ -42,11 +43,11 @@ $(OLD_POSTGRESQL)/.ready: | $(MYSQL)/.ready
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(OLD_POSTGRESQL)" --override-channels --channel conda-forge postgresql=13
 	@touch $@
 
-# uWSGI embeds Python, and the builds of conda-forge and Debian embed a version that is too old. This build needs
-# libpython. pip's cache could return a wheel that is linked to another Python installation.
+# The uWSGI builds of conda-forge and Debian embed a Python that is too old. The uwsgi package on PyPI needs libpython,
+# which conda-forge's Python 3.15 lacks. pyuwsgi is the same server, built as an extension module.
 $(UWSGI)/.ready: $(VENV)
 	rm -rf $(UWSGI)
-	UWSGI_PROFILE=pyonly .venv/bin/python3 -m pip install --quiet --no-cache-dir --target $(UWSGI) uwsgi==2.0.31
+	.venv/bin/python3 -m pip install --quiet --target $(UWSGI) pyuwsgi==2.0.31
 	@touch $@
 
 # conda-forge has no MariaDB server. Unpacking Debian's packages needs no root access and starts no service.

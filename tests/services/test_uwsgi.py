@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import sysconfig
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
@@ -21,7 +20,8 @@ if TYPE_CHECKING:
 
     from servers import Server
 
-UWSGI = ROOT / "target/uwsgi/bin/uwsgi"
+UWSGI_PACKAGE = ROOT / "target/uwsgi"
+UWSGI = UWSGI_PACKAGE / "bin/uwsgi"
 WORKERS = 2
 
 
@@ -54,7 +54,7 @@ def test_workers_and_their_replacements_exclude_each_other(
         "COUNTER": str(tmp_path / "counter"),
         "NODE": server.url,
         "PROMETHEUS_MULTIPROC_DIR": str(tmp_path),
-        "PYTHONPATH": f"{ROOT / 'bindings-python/python'}{os.pathsep}{sysconfig.get_path('purelib')}",
+        "PYTHONPATH": f"{ROOT / 'bindings-python/python'}{os.pathsep}{UWSGI_PACKAGE}",
     }
     responses: list[tuple[int, int]] = []
 
