@@ -13,6 +13,7 @@ pub(crate) mod order;
 pub(crate) mod publishing;
 pub(crate) mod response_times;
 pub(crate) mod returns;
+pub(crate) mod rollbacks;
 pub(crate) mod sharing;
 pub(crate) mod short_pauses;
 pub(crate) mod slots;
