@@ -70,7 +70,7 @@ impl Judge {
             };
             let mut others = self.holders.iter().filter(|_| !lost.is_held());
             let other = others.find(conflicts)?;
-            let is_at_limit = self.misses.explain(now, &self.causes.plan, lost.client, other.client);
+            let is_at_limit = self.misses.explain(now, &self.causes.plan, &lost.lease()?, other.client);
             Some((is_at_limit, format!(
                 "client {} holds a lock {} µs before the deadline of client {}, which lost the lock but has not \
                  released it",
@@ -97,8 +97,9 @@ impl Judge {
     pub(crate) fn reported_free(&mut self, now: u64, name: &str, before: &[u64]) {
         let mut holders = self.holders.iter();
         let survivor = holders.find(|holder| before.contains(&holder.number) && holder.is_held());
-        if let Some(client) = survivor.map(|holder| holder.client) {
-            if self.misses.explain(now, &self.causes.plan, client, client) {
+        if let Some(lease) = survivor.and_then(Holder::lease) {
+            let client = lease.client;
+            if self.misses.explain(now, &self.causes.plan, &lease, client) {
                 return self.end_at_limit(now);
             }
             let what = format!("{name}: client {client} still holds the lock after it was broken");

@@ -63,6 +63,7 @@ impl Reach {
 }
 
 /// A lock key on one server.
+#[derive(Clone)]
 pub(crate) struct StoredKey {
     pub(crate) node: usize,
     pub(crate) name: String,

@@ -9,6 +9,7 @@ use crate::counts::Count;
 use crate::judge::breaks::Promise;
 use crate::judge::fencing::Issued;
 use crate::judge::sharing::together;
+use crate::judge::short_pauses::{Identity, Lease};
 use crate::judge::{Judge, Oracle};
 
 /// The time limit for signalling a loss after the deadline or the end of a freeze: 50 ms plus timer granularity.
@@ -29,6 +30,19 @@ pub(crate) struct Holder {
     pub(crate) is_given_up: bool,
     pub(crate) promise: Option<Promise>,
     signals: u32,
+}
+
+impl Holder {
+    /// Returns the holder's lease, or `None` if its guard was dropped.
+    pub(crate) fn lease(&self) -> Option<Lease<'static>> {
+        let guard = self.guard.upgrade()?;
+        Some(lease_of(self.client, &guard))
+    }
+}
+
+fn lease_of(client: usize, guard: &Guard) -> Lease<'static> {
+    let identity = Identity::Owner(owner_of(guard));
+    Lease { client, identity }
 }
 
 impl Judge {
@@ -167,11 +181,12 @@ impl Judge {
     /// Checks mutual exclusion and loss signals at the current time.
     pub(crate) fn check_holders(&mut self, now: u64) {
         let mut objections = Vec::new();
-        let mut holding: Vec<Vec<(usize, Option<Mode>)>> = vec![Vec::new(); self.resources.len()];
+        let mut holding: Vec<Vec<(Lease<'_>, Option<Mode>)>> =
+            vec![Vec::new(); self.resources.len()];
         let (misses, plan, mut is_at_limit) = (&self.misses, &self.causes.plan, false);
-        let mut overlap = |one, other| {
-            is_at_limit |=
-                misses.explain(now, plan, one, other) || misses.explain(now, plan, other, one);
+        let mut overlap = |one: &Lease<'_>, other: &Lease<'_>| {
+            is_at_limit |= misses.explain(now, plan, one, other.client)
+                || misses.explain(now, plan, other, one.client);
         };
         let processes = &self.processes;
         let resources = &self.resources;
@@ -187,7 +202,7 @@ impl Judge {
                     let what = format!("{}: client {client} holds a lost lock again", name(first));
                     objections.push((Oracle::Loss, what));
                 }
-                let mode = guard.mode();
+                let (lease, mode) = (lease_of(client, &guard), guard.mode());
                 let may = |other: Option<Mode>| {
                     let both = mode.zip(other);
                     both.is_some_and(|(mode, other)| together(mode, other))
@@ -195,14 +210,14 @@ impl Judge {
                 for &(resource, _) in &holder.resources {
                     let there = &mut holding[resource];
                     if let Some((other, how)) = there.iter().find(|(_, other)| !may(*other)) {
-                        overlap(*other, client);
-                        let name = name(resource);
+                        overlap(other, &lease);
+                        let (name, other) = (name(resource), other.client);
                         let what = format!(
                             "{name}: clients {other} and {client} both hold it ({how:?}, {mode:?})"
                         );
                         objections.push((Oracle::Exclusion, what));
                     }
-                    there.push((client, mode));
+                    there.push((lease.clone(), mode));
                 }
                 return true;
             }
@@ -219,21 +234,25 @@ impl Judge {
             }
             true
         });
-        let mut leading: Vec<Option<usize>> = vec![None; self.resources.len()];
+        let mut leading: Vec<Option<Lease<'_>>> = vec![None; self.resources.len()];
         self.elections.retain(|(client, resource, election)| {
             let Some(election) = election.upgrade() else {
                 return false;
             };
             if election.is_leader() {
-                let other = leading[*resource].replace(*client);
-                // The holders include this guard itself.
-                let other = other.or(holding[*resource]
-                    .first()
-                    .map(|(holder, _)| *holder)
-                    .filter(|holder| holder != client));
-                if let Some(other) = other {
-                    overlap(other, *client);
-                    let name = &resources[*resource].name;
+                let name = &resources[*resource].name;
+                let held = || holding[*resource].iter().map(|(lease, _)| lease);
+                // The holders include the leader's guard as soon as its caller has received that guard.
+                let own = held().find(|lease| lease.client == *client).cloned();
+                let lease = own.unwrap_or(Lease {
+                    client: *client,
+                    identity: Identity::Name(name),
+                });
+                let leader = leading[*resource].replace(lease.clone());
+                let holder = held().next().filter(|lease| lease.client != *client);
+                if let Some(other) = leader.as_ref().or(holder) {
+                    overlap(other, &lease);
+                    let other = other.client;
                     let what = format!("{name}: client {client} leads and so does client {other}");
                     objections.push((Oracle::Exclusion, what));
                 }

@@ -2,15 +2,18 @@
 //! `docs/internals/proofs.md`.
 //!
 //! After each data loss, this file derives from the true events how long the server must wait. A client *misses* the
-//! wait if the server has waited that long, and a fault has kept the client away until the end. Only a holder in such a
-//! client may overlap with another holder. A wait that is too short, or a holder that reacts too late, excuses nothing.
+//! wait if the server has waited that long, and a fault has kept the client away until the end. A slow round trip
+//! counts as such a fault only for the grace. Only a lease that the server granted to such a client before the loss may
+//! overlap with another holder. A wait that is too short, or a holder that reacts too late, excuses nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorlock::testing::protocol::{GRACE, SHORT_PAUSE_MAX};
+use quorlock::testing::types::{OwnerToken, placeholder_id};
 
 use crate::counts::Count;
 use crate::judge::Judge;
+use crate::judge::causes::StoredKey;
 use crate::net::server::Kept;
 use crate::net::{Net, micros};
 use crate::plan::Plan;
@@ -37,6 +40,8 @@ struct History {
     checks: Checks,
     /// The checks that the last snapshot contains.
     saved_checks: Checks,
+    /// The lock keys that the node had at any of its losses. A key may still be missing when the next loss occurs.
+    lost_keys: Vec<StoredKey>,
     loss: Option<Loss>,
 }
 
@@ -61,6 +66,8 @@ struct Wait {
     detected_at: u64,
     /// The minimum length that the rule requires.
     required: u64,
+    /// The clients that have checked the marker before the wait ended.
+    arrived: BTreeSet<usize>,
     is_over: bool,
 }
 
@@ -69,6 +76,36 @@ pub(crate) struct Miss {
     client: usize,
     node: usize,
     lost_at: u64,
+    /// The node's [`History::lost_keys`] at that loss.
+    lost_keys: Vec<StoredKey>,
+}
+
+/// A lease that overlaps with another holder.
+#[derive(Clone)]
+pub(crate) struct Lease<'a> {
+    pub(crate) client: usize,
+    pub(crate) identity: Identity<'a>,
+}
+
+/// How to recognize the keys of a lease.
+#[derive(Clone)]
+pub(crate) enum Identity<'a> {
+    Owner(OwnerToken),
+    /// The lock's name, for a leader whose caller has no guard. An election does not expose its owner token.
+    Name(&'a str),
+}
+
+impl Lease<'_> {
+    /// Returns true if `key` belongs to this lease, or is the placeholder with which a break has replaced its key.
+    fn owns(&self, key: &StoredKey) -> bool {
+        match &self.identity {
+            Identity::Owner(owner) => key
+                .owner
+                .as_ref()
+                .is_some_and(|stored| stored == owner || stored.id() == placeholder_id(owner)),
+            Identity::Name(name) => key.writer == Some(self.client) && key.name.contains(name),
+        }
+    }
 }
 
 impl ShortPauses {
@@ -103,7 +140,11 @@ impl Net {
         if !self.plan.may_pause_briefly() || !self.plan.forgets() {
             return;
         }
+        let keys = self.keys_on(at, node);
         let history = self.short_pauses.nodes.entry(node).or_default();
+        if kept != Kept::All {
+            history.lost_keys.extend(keys);
+        }
         match kept {
             Kept::All => {}
             Kept::Saved => history.checks = history.saved_checks.clone(),
@@ -130,8 +171,8 @@ impl Net {
         });
     }
 
-    /// Records that `node` has run the marker script for `client`. `is_current` is false if the connection was opened
-    /// to an earlier run.
+    /// Records that `node` has run the marker script for `client`. `is_current` is false if the client still expects
+    /// an earlier run on that connection.
     pub(crate) fn see_marker_check(
         &mut self,
         at: u64,
@@ -165,6 +206,7 @@ impl Net {
             let wait = Wait {
                 detected_at: at,
                 required,
+                arrived: BTreeSet::new(),
                 is_over: false,
             };
             loss.waits.insert(key.to_owned(), wait);
@@ -176,6 +218,9 @@ impl Net {
             wait.required = wait.required.max(pause);
         }
         wait.is_over = server.is_open(at, key);
+        if is_current && !wait.is_over {
+            wait.arrived.insert(client);
+        }
         if !wait.is_over || at + 1000 < wait.detected_at + wait.required * 98 / 100 {
             return;
         }
@@ -190,13 +235,17 @@ impl Net {
             }
             let is_away = away_until + micros(GRACE) > wait.detected_at + wait.required
                 && away_until + WRITE_BACK_MAX > at;
-            if is_away || self.plan.hostile || 2 * wire.delay.1 > ROUND_TRIP_MAX {
+            let is_too_slow = wait.required == micros(GRACE)
+                && 2 * wire.delay.1 > ROUND_TRIP_MAX
+                && !wait.arrived.contains(&client);
+            if is_away || is_too_slow || self.plan.hostile {
                 self.trace
                     .note(at, "missed", &[client as u64, node as u64], String::new);
                 self.short_pauses.misses.push(Miss {
                     client,
                     node,
                     lost_at,
+                    lost_keys: history.lost_keys.clone(),
                 });
             }
         }
@@ -208,14 +257,22 @@ impl Net {
 pub(crate) struct Misses(pub(crate) Vec<Miss>);
 
 impl Misses {
-    /// Returns true if the client `absent` may still have a lease from before a wait that it has missed on every node,
+    /// Returns true if every node has lost the key of the lease `absent`, its client has missed the wait for that loss,
     /// and the client `present` does not wait for such leases.
-    pub(crate) fn explain(&self, now: u64, plan: &Plan, absent: usize, present: usize) -> bool {
+    pub(crate) fn explain(
+        &self,
+        now: u64,
+        plan: &Plan,
+        absent: &Lease<'_>,
+        present: usize,
+    ) -> bool {
         let ttl = micros(plan.ttl) * (1 + u64::from(plan.scenario.retime > 0));
         let has_missed = |node: usize| {
             let mut misses = self.0.iter();
             misses.any(|miss| {
-                (miss.client, miss.node) == (absent, node) && now < miss.lost_at + ttl * 101 / 100
+                (miss.client, miss.node) == (absent.client, node)
+                    && now < miss.lost_at + ttl * 101 / 100
+                    && miss.lost_keys.iter().any(|key| absent.owns(key))
             })
         };
         // A list that changes can have a single node.
