@@ -1,6 +1,7 @@
 //! Fixed sequences of calls and faults, for situations that random seeds rarely reach. The ordinary oracles watch
 //! them. A script panics if its situation does not occur.
 
+mod left_key;
 mod records;
 mod short_pause;
 
@@ -22,7 +23,8 @@ use crate::run::leftover;
 use crate::scenario::{PublishScenario, Workload};
 use crate::sockets::url;
 use crate::user::{Stage, User};
-pub use short_pause::PauseCase;
+pub use left_key::LeftKey;
+pub use short_pause::{Grant, PauseCase};
 
 /// The clients that receive a job, in order. An odd client renews its lease in `complete`.
 const FIRST: usize = 1;
@@ -54,12 +56,16 @@ pub enum Script {
     },
     /// A publisher confirms its ticket after `break_lock` has found no note, but before the break script runs.
     BreakDuringSend,
+    /// The Leftover oracle sees a publisher's key after the job has completed.
+    LeftKey(LeftKey),
     /// A guarded server that has the lock's key hangs during a write-back and the release.
     FailedWriteBack,
     /// A server is added while another server is guarded, and loses its data before the two can be compared.
     AddedServerLosesData,
     /// The only server loses a held lock, and a new client then asks for that lock.
     ShortPause(PauseCase),
+    /// A client misses the grace of the only server, and its lock then gets a second holder.
+    MissedGrace(Grant),
     /// One of the two servers with a completion record loses it, and the other server is unreachable.
     LostRecord,
     /// A run-once job ends while the ACL denies scripts. The operator then repairs the ACL.
@@ -99,7 +105,11 @@ impl Script {
             (Script::BreakDuringSend, Workload::Publishing(scenario)) => {
                 break_during_send(stage, scenario).await;
             }
+            (Script::LeftKey(key), Workload::Publishing(scenario)) => {
+                key.play(stage, scenario).await
+            }
             (Script::ShortPause(case), _) => case.play(stage).await,
+            (Script::MissedGrace(grant), _) => grant.play(stage).await,
             (Script::LostRecord, _) => records::ask_paused_server(stage).await,
             (Script::DeniedScripts, _) => records::complete_without_scripts(stage).await,
             (Script::FailedWriteBack, _) => release_after_failed_write_back(stage).await,

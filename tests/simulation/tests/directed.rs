@@ -2,7 +2,7 @@
 
 use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::counts::{Count, Counts};
-use quorlock_simulation::directed::{PauseCase, Script};
+use quorlock_simulation::directed::{Grant, LeftKey, PauseCase, Script};
 use quorlock_simulation::plan::Order;
 use quorlock_simulation::scenario::Scenario;
 use quorlock_simulation::{Oracle, Outcome, run};
@@ -122,6 +122,46 @@ fn break_must_free_a_holder_that_has_become_a_ticket() {
     );
 }
 
+/// In this run a duplicate delivery adopts a ticket on one of three nodes, and is rolled back. The job then completes
+/// after a takeover of its lost retry, so the release does not name the restored key's owner.
+#[test]
+fn rollback_may_leave_a_key_on_a_minority_after_a_takeover() {
+    let outcome = run(&Order {
+        seed: 318,
+        scenario: Scenario::calm_forgotten_payments(),
+        bug: None,
+        verbose: true,
+    });
+    assert_eq!(outcome.violation, None);
+    assert!(
+        outcome
+            .lines
+            .iter()
+            .any(|line| line.contains("rollback-key")),
+        "the seed no longer leaves a key"
+    );
+}
+
+#[test]
+fn no_other_key_of_a_publisher_may_remain_after_its_job() {
+    accepted(Script::LeftKey(LeftKey::AfterTakeover));
+    for key in [
+        LeftKey::OnTwoNodes,
+        LeftKey::WithoutRollback,
+        LeftKey::RollbackElsewhere,
+        LeftKey::RollbackAfterRelease,
+        LeftKey::WithoutTakeover,
+    ] {
+        println!("{key:?}");
+        reported(
+            Script::LeftKey(key),
+            None,
+            Oracle::Leftover,
+            "after its job",
+        );
+    }
+}
+
 #[test]
 fn release_must_reach_a_server_that_missed_a_write_back() {
     accepted(Script::FailedWriteBack);
@@ -173,6 +213,48 @@ fn holder_that_misses_the_short_pause_may_have_a_second_holder() {
         };
         reported(script, Some(bug), Oracle::Exclusion, "both hold it");
     }
+}
+
+#[test]
+fn slow_round_trip_excuses_a_missed_grace() {
+    let script = Script::ShortPause(PauseCase::SlowHolderInGrace);
+    assert_eq!(accepted(script).of(Count::BeyondLimits), 1);
+}
+
+#[test]
+fn slow_round_trip_excuses_nothing_in_a_full_pause() {
+    let script = Script::ShortPause(PauseCase::SlowHolderInPause);
+    assert_eq!(accepted(script).of(Count::BeyondLimits), 0);
+    let bug = Some(InjectedBug::WriteBackAwaitsRenewal);
+    reported(script, bug, Oracle::Exclusion, "both hold it");
+}
+
+#[test]
+fn missed_grace_excuses_a_lease_that_was_granted_before_the_loss() {
+    for grant in [Grant::BeforeLoss, Grant::BeforeTwoLosses] {
+        let counts = accepted(Script::MissedGrace(grant));
+        assert_eq!(counts.of(Count::BeyondLimits), 1, "{grant:?}");
+    }
+}
+
+#[test]
+fn missed_grace_does_not_excuse_a_lease_that_was_granted_after_the_loss() {
+    let script = Script::MissedGrace(Grant::AfterLoss);
+    reported(script, None, Oracle::Exclusion, "both hold it");
+}
+
+/// In this run a proxy switches servers between a new client's `HELLO` and the rest of its handshake. That client starts
+/// the grace, which the holder misses because the proxy keeps its connection open.
+#[test]
+fn grace_may_start_on_a_connection_that_was_moved_during_its_handshake() {
+    let outcome = run(&Order {
+        seed: 135_005,
+        scenario: Scenario::default_long_ttls().over_sockets(),
+        bug: None,
+        verbose: false,
+    });
+    assert_eq!(outcome.violation, None);
+    assert_eq!(outcome.counts.of(Count::BeyondLimits), 1);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorlock::{AcquireOptions, Guard};
 
-use crate::directed::{restart, sleep_ms, wipe};
+use crate::directed::{is_holding, restart, sleep_ms, wait_until, wipe};
 use crate::judge::causes::Demand;
 use crate::net::faults::Trouble;
 use crate::net::server::Kept;
@@ -51,6 +51,10 @@ pub enum PauseCase {
     NoWitness,
     /// A limit: the holder of a long lease is frozen for the whole pause.
     AbsentHolder,
+    /// Like [`PauseCase::RareRenewals`], with a round trip of 40 ms. An idle client reconnects and starts a full pause.
+    SlowHolderInPause,
+    /// A limit: the server restarts empty, and the holder's round trip of 120 ms is too slow for the grace.
+    SlowHolderInGrace,
 }
 
 impl PauseCase {
@@ -60,7 +64,10 @@ impl PauseCase {
     pub(crate) fn has_long_ttl(self) -> bool {
         matches!(
             self,
-            Self::RareRenewals | Self::HiddenFailover | Self::AbsentHolder
+            Self::RareRenewals
+                | Self::HiddenFailover
+                | Self::AbsentHolder
+                | Self::SlowHolderInPause
         ) || self.restores_key()
     }
 
@@ -75,12 +82,26 @@ impl PauseCase {
     fn keeps_lock(self) -> bool {
         matches!(
             self,
-            Self::Outage | Self::RareRenewals | Self::HiddenFailover | Self::EarlierExpiry
+            Self::Outage
+                | Self::RareRenewals
+                | Self::HiddenFailover
+                | Self::EarlierExpiry
+                | Self::SlowHolderInPause
         )
     }
 
     fn freezes_holder(self) -> bool {
-        !self.keeps_lock() && self != Self::EarlierOwner
+        !self.keeps_lock() && !matches!(self, Self::EarlierOwner | Self::SlowHolderInGrace)
+    }
+
+    /// Returns the holder's one-way latency in microseconds, if it differs from that of the other clients.
+    fn holder_delay(self) -> Option<u64> {
+        match self {
+            Self::HiddenFailover => Some(15_000),
+            Self::SlowHolderInPause => Some(20_000),
+            Self::SlowHolderInGrace => Some(60_000),
+            _ => None,
+        }
     }
 
     pub(super) async fn play(self, stage: &Arc<Stage>) {
@@ -126,11 +147,16 @@ impl PauseCase {
     /// Starts the first clients, and saves a snapshot with a marker that is in use.
     async fn prepare(self, stage: &Arc<Stage>) {
         use PauseCase::{
-            AbsentHolder, HiddenFailover, MovedConnection, OldSnapshot, ReturnedRun, Witness,
+            AbsentHolder, MovedConnection, OldSnapshot, ReturnedRun, SlowHolderInPause, Witness,
         };
         if matches!(
             self,
-            OldSnapshot | Witness | AbsentHolder | ReturnedRun | MovedConnection
+            OldSnapshot
+                | Witness
+                | AbsentHolder
+                | ReturnedRun
+                | MovedConnection
+                | SlowHolderInPause
         ) {
             trouble(stage, &Trouble::Start { client: OTHER });
             sleep_ms(200).await;
@@ -147,8 +173,8 @@ impl PauseCase {
             restart(stage, 0, Kept::All);
             sleep_ms(10).await;
         }
-        if self == HiddenFailover {
-            stage.world.net().wires[HOLDER].delay = (15_000, 15_000);
+        if let Some(delay) = self.holder_delay() {
+            stage.world.net().wires[HOLDER].delay = (delay, delay);
         }
         trouble(stage, &Trouble::Start { client: HOLDER });
         sleep_ms(2000).await;
@@ -206,7 +232,13 @@ impl PauseCase {
             }
             _ => wipe(stage, node),
         }
-        sleep_ms(100).await;
+        // The grace starts when the new client arrives, so a slow holder must not have a head start.
+        sleep_ms(if self == Self::SlowHolderInGrace {
+            3
+        } else {
+            100
+        })
+        .await;
         if self == Self::StrictNewcomer {
             trouble(stage, &Trouble::Start { client: OTHER });
             let unrelated = stage.clients[OTHER].mutex("unrelated").acquire(()).await;
@@ -244,6 +276,73 @@ impl PauseCase {
             "{acquired:?}"
         );
         acquired.ok()
+    }
+}
+
+/// When the server grants the lease of a client that misses the grace. In each case, the call starts before the loss and
+/// returns after the grace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Grant {
+    /// The client is frozen while the reply is in flight.
+    BeforeLoss,
+    /// The same, but the server restarts twice, so the key is already missing at the loss whose grace the client misses.
+    BeforeTwoLosses,
+    /// The client is frozen while it waits for the lock. Its key is later deleted without a recorded fault.
+    AfterLoss,
+}
+
+impl Grant {
+    /// Lets a client miss the grace, and then gives its lock a second holder.
+    pub(super) async fn play(self, stage: &Arc<Stage>) {
+        let (world, node) = (&stage.world, 0);
+        let lock = |client: usize| stage.clients[client].mutex(&stage.names[0]);
+        trouble(stage, &Trouble::Start { client: HOLDER });
+        sleep_ms(2000).await;
+        let mut earlier_guards = Vec::new();
+        if self == Self::AfterLoss {
+            // A process dies with the lock, and the waiting client loses the key of another lock.
+            trouble(stage, &Trouble::Start { client: OTHER });
+            for lock in [lock(OTHER), stage.clients[HOLDER].mutex("earlier")] {
+                earlier_guards.push(lock.acquire(()).await.expect("the lock is free"));
+            }
+            world.with_net(|net, now| net.kill_process(now, OTHER));
+        }
+        world.net().wires[HOLDER].delay = (5000, 5000);
+        let wanted = lock(HOLDER);
+        User::new(stage, HOLDER, 0).start(|user| {
+            Box::pin(async move {
+                let options = AcquireOptions::new().wait(Duration::from_secs(5));
+                let guard = Arc::new(wanted.acquire(options).await.expect("the lock is granted"));
+                user.watch(&[0], &guard);
+                sleep_ms(5000).await;
+            })
+        });
+        // The request has reached the server, and the reply is in flight.
+        sleep_ms(8).await;
+        world.with_net(|net, now| net.freeze(HOLDER, now + 1_000_000));
+        sleep_ms(20).await;
+        if self == Self::BeforeTwoLosses {
+            wipe(stage, node);
+            sleep_ms(20).await;
+        }
+        wipe(stage, node);
+        sleep_ms(20).await;
+
+        let client = PauseCase::NEWCOMER;
+        trouble(stage, &Trouble::Start { client });
+        let unrelated = stage.clients[client].mutex("unrelated").acquire(()).await;
+        drop(unrelated.expect("the server opens after the grace"));
+        assert!(!is_holding(stage, HOLDER), "the call returned too early");
+        if self == Self::AfterLoss {
+            wait_until("the call returns", || is_holding(stage, HOLDER)).await;
+            world.net().servers[node].wipe();
+        }
+        let second = lock(client).acquire(()).await;
+        let second = Arc::new(second.expect("the server has lost the lock"));
+        User::new(stage, client, 0).watch(&[0], &second);
+        // The overlap ends the run during this time.
+        sleep_ms(3000).await;
+        panic!("the lock never had two holders");
     }
 }
 

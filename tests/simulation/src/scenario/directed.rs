@@ -91,6 +91,13 @@ impl Scenario {
                 strict_clients: u64::from(case == PauseCase::StrictNewcomer) << PauseCase::NEWCOMER,
                 ..defaults
             },
+            Script::MissedGrace(_) => Scenario {
+                late_clients: 1000,
+                data_losses: (1, 1),
+                // Fencing is off, because the token order could reveal the deleted key before two holders overlap.
+                unfenced: 1000,
+                ..defaults
+            },
             Script::LostRecord => Scenario {
                 nodes: (3, 3),
                 data_losses: (1, 1),
@@ -98,6 +105,11 @@ impl Scenario {
             },
             Script::DeniedScripts => defaults,
             Script::LateJob { .. } => base,
+            Script::LeftKey(_) => Scenario {
+                nodes: (3, 3),
+                calm: 1000,
+                ..base
+            },
             Script::LateFiring { .. } => Scenario {
                 workload: Workload::Schedule(ScheduleScenario {
                     kill: 0,
