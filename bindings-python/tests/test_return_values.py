@@ -62,6 +62,8 @@ def held() -> Iterator[bool]:
         lambda future: [*range(5000), future],
         lambda future: {**dict.fromkeys(range(100)), 100: future},
         lambda future: {future: "url"},
+        lambda future: frozendict(id=1, work=future),
+        lambda future: frozendict({future: "url"}),
         lambda future: (set(), {future}),
         lambda future: Pair("id", [None, future]),
         lambda future: collections.deque([1, future]),
@@ -94,6 +96,9 @@ def test_a_future_keeps_the_lock_at_any_position(place: Any, client: Client) -> 
         (lambda: itertools.tee(held(), 1), lambda result: list(result[0])),
         (lambda: {"rows": held()}.values(), lambda result: list(*result)),
         (lambda: {"rows": held()}.items(), lambda result: list(dict(result)["rows"])),
+        (lambda: frozendict(id=1, rows=held()), lambda result: list(result["rows"])),
+        (lambda: [frozendict(rows=[held()])], lambda result: list(result[0]["rows"][0])),
+        (lambda: frozendict(rows=held()).values(), lambda result: list(*result)),
         (lambda: (held(), 200), lambda result: list(result[0])),
         (lambda: Pair("id", held()), lambda result: list(result.work)),
         (lambda: {"id": 1, "rows": [0, held()]}, lambda result: list(result["rows"][1])),
@@ -106,6 +111,25 @@ def test_a_generator_is_read_under_the_lock(make: Any, read: Any, client: Client
     assert not is_free(client)
     assert read(result) == [True, True]
     until_free(client)
+
+
+def test_a_frozendict_with_a_generator_keeps_its_class_and_order(client: Client) -> None:
+    class Page(frozendict[str, Any]):
+        def __new__(cls, rows: Iterator[bool]) -> Any:
+            return super().__new__(cls, rows=rows, number=1)
+
+    original: Any
+    for original in (frozendict(rows=held(), number=1), Page(held())):
+        result = returned(client, original)
+        assert type(result) is type(original)
+        assert (list(result), result["number"]) == (["rows", "number"], 1)
+        assert list(result["rows"]) == [True, True]
+        until_free(client)
+
+
+def test_a_job_that_returns_a_generator_in_a_frozendict_is_not_done(client: Client) -> None:
+    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError, match="has not run"):
+        hold_for(frozendict(rows=held()), guard)
 
 
 def test_an_iterator_that_runs_no_code_is_an_ordinary_value(client: Client) -> None:

@@ -42,6 +42,12 @@ class Transfer(BaseModel):
         return data
 
 
+class Batch(BaseModel):
+    """Its field's validator changes a nested value of the input."""
+
+    first: Transfer
+
+
 @pytest.fixture
 def app() -> Celery:
     app = Celery(broker="memory://", backend="cache+memory://", set_as_current=False)
@@ -102,6 +108,14 @@ def test_validation_uses_the_tasks_options_and_leaves_the_arguments_unchanged(
         define(debit, pydantic_strict=True)({"account": "7"})
 
 
+def test_validation_leaves_the_values_of_a_frozendict_unchanged(define: Callable[..., Any]) -> None:
+    def transfer(order: Batch) -> str:
+        return order.first.account
+
+    task = define(transfer, "account:{order.first.account}", pydantic_context={"bank": "b"})
+    assert task(frozendict(first={"number": 7})) == "b/7"
+
+
 def test_a_missing_value_in_the_model_is_reported(define: Callable[..., Any]) -> None:
     with pytest.raises(InvalidArgumentError, match="is None"):
         define(debit)({"account": None})
@@ -157,3 +171,15 @@ def test_task_that_sends_its_own_model_is_postponed(
     payment = client.once("payment", 3600)
     define(postpone, bind=True).apply(({"account": "7"},), lock_key=payment).get()
     assert payment.is_done() == is_done
+
+
+def test_task_that_sends_its_own_argument_as_a_frozendict_is_postponed(
+    define: Any, client: Client
+) -> None:
+    def postpone(task: Any, order: Any) -> None:
+        task.apply_async((frozendict(items=tuple(order["items"])),), task_id=task.request.id)
+
+    payment = client.once("payment", 3600)
+    task = define(postpone, "order", bind=True, pydantic=False)
+    task.apply(({"items": ["book"]},), lock_key=payment).get()
+    assert not payment.is_done()

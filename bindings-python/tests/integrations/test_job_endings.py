@@ -89,6 +89,7 @@ def test_a_misplaced_ticket_is_reported_once(
     mistakes: list[Any] = [
         ({}, (), {"quorlock": ticket}),
         ({}, ({"quorlock": {"ticket": ticket}},), {}),
+        ({}, (frozendict(quorlock=frozendict(ticket=ticket)),), {}),
     ]
     if run is not run_arq:
         mistakes += [

@@ -110,6 +110,24 @@ def test_replaced_meta_is_stored_with_the_ticket_that_a_redelivery_needs(
     assert "quorlock_ticket" in stored[0]
 
 
+def test_frozen_meta_is_stored_with_the_ticket(client: Client, connection: redis.Redis) -> None:
+    global debit
+    stored = []
+
+    def body() -> None:
+        job: Any = get_current_job()
+        job.meta = frozendict(step=1)
+        job.save_meta()
+        stored.append(type(job).fetch(job.id, connection).meta)
+
+    body.__name__ = body.__qualname__ = "debit"
+    debit = locked_job(client)(body)
+    queue = Queue(connection=connection)
+    enqueue_locked(queue, client, "account", debit)
+    work(queue)
+    assert {"quorlock_ticket", "step"} <= set(stored[0])
+
+
 def test_requeue_does_not_mistake_the_ticket_ttl_for_the_ttl_of_rq(
     client: Client, connection: redis.Redis
 ) -> None:
