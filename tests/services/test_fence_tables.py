@@ -185,13 +185,25 @@ def test_repair_deletes_only_the_future_token(any_database: Database, client: Cl
 def test_mysql_example_retries_an_outdated_snapshot(
     innodb: Database, client: Client, snapshot: str | None, balance: int
 ) -> None:
-    db = innodb.create(f"example_{snapshot}")
+    assert debit_with_an_old_snapshot(innodb.create(f"example_{snapshot}"), client, snapshot) == balance
+
+
+def test_mysql_example_retries_after_mariadb_has_rejected_the_snapshot(
+    mariadb: Database, client: Client
+) -> None:
+    # This is the default since MariaDB 11.6.2.
+    setting = "SET innodb_snapshot_isolation = ON"
+    assert debit_with_an_old_snapshot(mariadb.create("example_isolation"), client, None, setting) == 89
+
+
+def debit_with_an_old_snapshot(db: Database, client: Client, snapshot: str | None, *setup: str) -> Any:
     db.query("CREATE TABLE accounts AS SELECT 7 AS id, 100 AS balance")
     names: dict[str, Any] = {}
     exec(block(PAGE, "python", "is_retry").replace('"mysql"', f'"mysql", snapshot={snapshot!r}'), names)
     with db.connect() as early, db.connect() as other:
-        early.cursor().execute("SELECT * FROM accounts")
+        for statement in (*setup, "SELECT * FROM accounts"):
+            early.cursor().execute(statement)
         for connection, amount in ((other, 1), (early, 10)):
             with client.mutex("account:7") as guard:
                 names["debit"](guard, connection, 7, amount)
-    assert db.query("SELECT balance FROM accounts") == [(balance,)]
+    return db.query("SELECT balance FROM accounts")[0][0]

@@ -121,6 +121,25 @@ fn mysql_fence_rejects_an_outdated_snapshot_by_default() {
 }
 
 #[test]
+fn mariadb_check_of_the_snapshot_is_reported_like_the_fence_check() {
+    let guard = guard("isolation");
+    for message in [
+        "(1020, \"Record has changed since last read in table 'quorlock_fences'\")",
+        "ERROR 1020 (HY000): registro modificado",
+    ] {
+        let kind = error_after(&guard, Dialect::Mysql, "INSERT", message);
+        assert_eq!(kind, ErrorKind::Contended, "{message}");
+    }
+    let kind = error_after(
+        &guard,
+        Dialect::Mysql,
+        "INSERT",
+        "lost connection to db:1020",
+    );
+    assert_eq!(kind, ErrorKind::Cancelled);
+}
+
+#[test]
 fn fence_of_two_locks_names_the_stale_lock() {
     let client = client("two", "");
     let guards = ["key", "ticket"].map(|name| client.mutex(name).acquire(()).expect("free"));
