@@ -89,6 +89,22 @@ fn the_lock_is_lost_by_its_deadline_if_servers_hang() {
 }
 
 #[test]
+fn termination_in_an_outage_names_the_error_of_each_server() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let mut command = quorlock();
+    command.env("QUORLOCK_NODES", servers.urls().join(","));
+    command.args(["run", "losing:cause", "--ttl", "6s", "--", "sh", "-c"]);
+    command.arg("echo ready; exec sleep 60");
+    let running = Running::spawn(command);
+    assert_eq!(running.line(), "ready");
+    let address = format!("; 127.0.0.1:{} ", servers[0].port());
+    servers[0].kill();
+    let ran = running.end();
+    assert_eq!(ran.code, Some(80), "{ran:?}");
+    assert!(ran.err.contains(&address), "{ran:?}");
+}
+
+#[test]
 fn hold_max_terminates_the_command() {
     let running = Running::start(&[
         "run",
