@@ -87,7 +87,10 @@ pub unsafe extern "C" fn quorlock_client_connect(
 /// Blocks for up to `limit_ms` while running calls and releases finish. `finished_out` receives true if
 /// all of them finished in time, and may be NULL.
 ///
-/// The lock of a running `quorlock_client_handle` callback is reported as lost, but stays until the
+/// Adopted tickets, run-once jobs and firings first get half of `limit_ms` to be completed. Until then,
+/// the client still works, but adopts no ticket and starts no firing.
+///
+/// The lock of a running `quorlock_client_handle` callback is then reported as lost, but stays until the
 /// callback returns. This call waits for that, and closing continues in the background after `limit_ms`.
 ///
 /// Ownership: you must still free the client with `quorlock_client_free`.

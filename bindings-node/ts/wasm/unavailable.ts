@@ -14,6 +14,7 @@ const GETTER_DEFAULTS: Readonly<Record<string, unknown>> = {
   msToDeadline: 0,
   retain: null,
   loss: 'closed',
+  isClosing: true,
   isLeader: false,
   fencingToken: null,
   isAdopted: false,

@@ -39,6 +39,10 @@ pub(crate) struct Job {
     pub(super) has_crash_record: AtomicBool,
     /// See [`Job::await_record_at_release`].
     awaits_record: AtomicBool,
+    /// See [`Job::set_keyed`].
+    is_keyed: AtomicBool,
+    /// See [`Job::is_recordable`].
+    is_recordable: bool,
     is_once: bool,
     is_firing: bool,
     /// A forked child must not lock this.
@@ -70,13 +74,29 @@ struct Outcome {
 }
 
 impl Job {
-    /// Creates the job of a lease with these options.
-    pub(super) fn new(options: &LeaseOptions) -> Self {
+    /// Creates the job of a lease with these options. `has_mark` is true if a release can write a completion record.
+    pub(super) fn new(options: &LeaseOptions, has_mark: bool) -> Self {
         Job {
+            is_recordable: has_mark && !options.is_publisher,
             is_once: options.once_retention_ms.is_some(),
             is_firing: options.firing_ms.is_some(),
             ..Job::default()
         }
+    }
+
+    /// Returns true if the lease was acquired to run a job that is recorded as done.
+    pub(super) fn is_recordable(&self) -> bool {
+        self.is_recordable
+    }
+
+    /// Sets whether the current holder runs a queued job under a plain lock, which is that job's *key*.
+    pub(super) fn set_keyed(&self, is_keyed: bool) {
+        self.is_keyed.store(is_keyed, Ordering::SeqCst);
+    }
+
+    /// Returns true if the holder runs a job, which its queue or schedule repeats after an interruption.
+    pub(super) fn exists(&self) -> bool {
+        self.is_recordable || self.is_keyed.load(Ordering::SeqCst)
     }
 
     /// Stores how the holder chose to end the job after a loss. The first choice applies when the lease ends.

@@ -142,6 +142,7 @@ impl Lease {
         {
             return LeaveOutcome::Last;
         }
+        self.end_keyed_job();
         state.handover.holder_id += 1;
         state.guards = 1;
         state.shares += 1;

@@ -253,9 +253,14 @@ impl Drop for Calls {
 /// Returns a `Closed` error if `closed` is set.
 pub(crate) fn check_open(closed: &AtomicBool) -> Result<()> {
     if closed.load(Ordering::SeqCst) {
-        return Err(Error::new(ErrorKind::Closed, "the client was closed"));
+        return Err(closed_error());
     }
     Ok(())
+}
+
+/// Returns the error for a call on a closed client.
+pub(crate) fn closed_error() -> Error {
+    Error::new(ErrorKind::Closed, "the client was closed")
 }
 
 #[cfg(test)]

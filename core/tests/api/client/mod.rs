@@ -2,3 +2,4 @@
 
 mod change_nodes;
 mod close;
+mod close_with_jobs;
