@@ -97,8 +97,8 @@ impl PauseCase {
     /// Returns the holder's one-way latency in microseconds, if it differs from that of the other clients.
     fn holder_delay(self) -> Option<u64> {
         match self {
-            Self::HiddenFailover => Some(15_000),
-            Self::SlowHolderInPause => Some(20_000),
+            // The round trip exceeds 35 ms, which must not excuse an overlap after a full pause.
+            Self::HiddenFailover | Self::SlowHolderInPause => Some(20_000),
             Self::SlowHolderInGrace => Some(60_000),
             _ => None,
         }
