@@ -16,7 +16,6 @@ from celery import VERSION, Celery, chord, group, signals
 from celery.app.trace import trace_task
 from celery.backends.redis import RedisBackend
 from celery.contrib.testing.worker import start_worker
-from celery.exceptions import ChordError
 from holders import held_elsewhere
 from kombu.exceptions import EncodeError
 from polling import wait_until
@@ -48,6 +47,14 @@ class Shop:
         self.work: dict[str, Callable[[Any], Any]] = {}
         self.charges: list[str] = []
         self.received: dict[str, list[Any]] = defaultdict(list)
+        self.cancelled: list[str] = []
+        self.failed: list[str] = []
+
+        def cancel(_request: object, _error: object, _traceback: object, order: str) -> None:
+            self.cancelled.append(order)
+
+        def on_failure(_task: object, _error: object, _id: str, args: Any, *_: object) -> None:
+            self.failed.append(args[0])
 
         def charge(task: Any, order: str) -> Any:
             self.charges.append(order)
@@ -59,7 +66,9 @@ class Shop:
 
         def locked(name: str, **options: Any) -> Any:
             base = locked_task(client, busy_delay=0.05, **options)
-            return app.task(charge, name=name, base=base, bind=True, shared=False, lazy=False)
+            task = app.task(charge, name=name, base=base, bind=True, shared=False, lazy=False)
+            type(task).on_failure = on_failure
+            return task
 
         def once(order: str) -> Any:
             return client.once(order, 600)
@@ -68,6 +77,8 @@ class Shop:
         self.ticketed, self.expiring = locked("ticketed"), locked("expiring", expired="skip")
         self.skipping = locked("skipping", key="{order}", when_held="skip")
         self.mail = app.task(mail, name="mail", shared=False, lazy=False)
+        # Celery calls an error callback with these parameters inline, so a test need not wait for it.
+        self.cancel = app.task(cancel, name="cancel", shared=False, lazy=False)
 
     def complete(self, order: str) -> None:
         guard = self.client.once(order, 600).begin()
@@ -134,7 +145,7 @@ def test_a_repeated_workflow_fails_if_the_next_step_takes_the_result(
 ) -> None:
     assert outcome(canvas_of(name, shop, order, shop.mail.s(order=order)).delay()) == "mailed"
     error = outcome(canvas_of(name, shop, order, shop.mail.s(order=order)).delay())
-    assert isinstance(error, (AlreadyDoneError, ChordError))
+    assert isinstance(error, AlreadyDoneError)
     assert "its work is already done" in str(error)
     assert "run-once key" in str(error)
     assert ".si()" in str(error)
@@ -164,11 +175,99 @@ def test_an_eager_workflow_follows_the_same_rule(name: str, client: Client, orde
 
 def test_a_link_does_not_run_without_the_result(shop: Shop, order: str) -> None:
     shop.complete(order)
-    options = {"link": shop.mail.s(order=order), "link_error": shop.mail.si("error", order=order)}
+    options = {"link": shop.mail.s(order=order), "link_error": shop.cancel.s(order=order)}
     assert isinstance(outcome(shop.charge.apply_async((order,), **options)), AlreadyDoneError)
-    wait_until("the error callback has run", lambda: shop.received[order], 30)
-    assert isinstance(shop.charge.apply((order,), link=options["link"]).result, AlreadyDoneError)
-    assert shop.received[order] == [("error",)]
+    eager = shop.charge.apply((order,), **options)
+    assert (eager.state, type(eager.result)) == ("FAILURE", AlreadyDoneError)
+    with pytest.raises(AlreadyDoneError):
+        shop.charge.apply((order,), throw=True, **options)
+    assert not shop.received[order]
+    assert order not in shop.cancelled + shop.failed
+
+
+@contextlib.contextmanager
+def until_idle() -> Iterator[None]:
+    """Waits after the block until the worker has finished every task that was sent."""
+    pending: list[str] = []
+
+    def sent(headers: Any, **_: object) -> None:
+        pending.append(headers["id"])
+
+    def finished(task_id: str, **_: object) -> None:
+        with contextlib.suppress(ValueError):
+            pending.remove(task_id)
+
+    signals.before_task_publish.connect(sent)
+    signals.task_postrun.connect(finished)
+    try:
+        yield
+        wait_until("the worker is idle", lambda: not pending, 30)
+    finally:
+        signals.before_task_publish.disconnect(sent)
+        signals.task_postrun.disconnect(finished)
+
+
+@pytest.mark.parametrize("cause", ["done", "database", "held", "expired", "batch"])
+@pytest.mark.parametrize("name", CANVASES)
+def test_a_skipped_task_runs_no_error_callback(name: str, cause: str, shop: Shop, order: str) -> None:
+    first = shop.skipping.si(order) if cause == "held" else shop.charge.si(order)
+    if cause == "database":
+        shop.work[order] = already_done
+    elif cause == "expired":
+        headers = {FIELD: shop.client.mutex(order).publish(lambda ticket: ticket.encode())}
+        assert shop.expiring.give_back(headers)
+        first = shop.expiring.si(order).set(headers=headers)
+    elif cause != "held":
+        shop.complete(order)
+    if cause == "batch":
+        first = shop.charge.map([order])
+    workflow = canvas_of(name, shop, order, shop.mail.s(order=order), first)
+    holder = held_elsewhere(shop.client, order) if cause == "held" else contextlib.nullcontext()
+    with holder, until_idle():
+        result = workflow.on_error(shop.cancel.s(order=order)).delay()
+    assert order not in shop.cancelled + shop.failed
+    assert "was skipped" in str(outcome(result))
+
+
+@pytest.mark.parametrize("name", ["chain", "chord"])
+def test_a_task_that_fails_runs_its_error_callback(name: str, shop: Shop, order: str) -> None:
+    shop.work[order] = mock.Mock(side_effect=AlreadyDoneError("another ID is done"))
+    with until_idle():
+        workflow = canvas_of(name, shop, order, shop.mail.s(order=order))
+        workflow.on_error(shop.cancel.s(order=order)).delay()
+    assert (shop.cancelled.count(order), shop.failed.count(order)) == (1, 1)
+
+
+@pytest.mark.parametrize("is_own_work", [False, True])
+@pytest.mark.parametrize("kind", ["task", "batch"])
+def test_a_redelivery_runs_its_error_callback_only_if_it_did_the_work(
+    kind: str, is_own_work: bool, shop: Shop, order: str
+) -> None:
+    first = shop.charge.si(order) if kind == "task" else shop.charge.map([order])
+    steps = {"callbacks": [shop.mail.s(order=order)], "errbacks": [shop.cancel.s(order=order)]}
+
+    def deliver() -> None:
+        request = {"id": order, "delivery_info": {"redelivered": True}, **steps}
+        trace_task(shop.app.tasks[first.task], order, first.args, first.kwargs, request, app=shop.app)
+
+    if is_own_work:
+        with (
+            mock.patch.object(shop.mail, "apply_async", side_effect=SystemExit),
+            pytest.raises(SystemExit),
+        ):
+            deliver()
+    else:
+        shop.complete(order)
+    deliver()
+    assert isinstance(shop.app.AsyncResult(order).result, AlreadyDoneError)
+    assert shop.cancelled.count(order) == is_own_work
+
+
+def test_a_redelivery_after_a_commit_runs_its_error_callback(shop: Shop, order: str) -> None:
+    shop.work[order] = already_done
+    steps = {"callbacks": [shop.mail.s(order=order)], "errbacks": [shop.cancel.s(order=order)]}
+    assert shop.deliver(shop.charge, order, **steps) == "FAILURE"
+    assert shop.cancelled.count(order) == 1
 
 
 def test_a_skipped_last_step_succeeds(shop: Shop, order: str) -> None:
@@ -309,8 +408,10 @@ def test_a_replaced_task_is_done_and_keeps_the_result_of_its_replacement(
         assert shop.app.AsyncResult(order).state == "PENDING"
         # The broker restarts with data from before the replacement.
         broker.delete(order, f"{FIELD}_sent:{order}")
-    shop.deliver(task, order, headers=headers)
+    for _ in range(2):
+        shop.deliver(task, order, headers=headers, errbacks=[shop.cancel.s(order=order)])
     assert "lost its replacement" in str(shop.app.AsyncResult(order).result)
+    assert shop.cancelled.count(order) == 1
 
 
 def test_a_task_is_not_done_if_its_replacement_was_not_sent(shop: Shop, order: str) -> None:

@@ -135,3 +135,20 @@ def test_a_skipped_member_fails_its_group_instead_of_leaving_it_waiting(client: 
     with pytest.raises(ResultFailure, match=COPY):
         member.get_result(backend=shop.backend)
     assert (shop.received, shop.work.call_count) == ([], 1)
+
+
+@pytest.mark.parametrize("step", ["pipeline", "on_success"])
+@pytest.mark.parametrize("cause", ["duplicate", "database", "lost result"])
+def test_a_skipped_message_runs_on_failure_only_if_it_has_lost_its_own_result(
+    cause: str, step: str, client: Client
+) -> None:
+    shop, cancel = Shop(client), mock.Mock(return_value=None)
+    dramatiq.actor(broker=shop.broker, actor_name="cancel")(lambda _, error: cancel(error["type"]))
+    message = shop.message(step).copy(options={"on_failure": "cancel"})
+    if cause == "database":
+        shop.let_database_reject()
+    else:
+        with mock.patch.object(FollowUp, "record_sent"):
+            shop.process(message if cause == "lost result" else shop.message(step))
+    shop.process(message)
+    assert cancel.call_args_list == [mock.call("AlreadyDoneError")] * (cause == "lost result")

@@ -102,10 +102,11 @@ def skipped_job(cause: str, client: Client, queue: Queue, **options: Any) -> Ite
 def test_a_dependent_job_does_not_run_without_the_result(
     cause: str, client: Client, queue: Queue
 ) -> None:
-    with skipped_job(cause, client, queue, retry=Retry(3)) as job:
+    with skipped_job(cause, client, queue, retry=Retry(3), on_failure=Callback(on_failure)) as job:
         dependent = queue.enqueue(receipt, depends_on=job)
         work(queue, deliveries=1)
     assert (job.get_status(), dependent.get_status()) == ("failed", "deferred")
+    assert not received
     assert CAUSES[cause] in job.latest_result().exc_string
     assert not client.mutex("payment").locked()
     assert client.once("payment", 60).is_done() == (cause in ("done", "database"))
@@ -157,3 +158,13 @@ def test_a_redelivery_passes_on_the_result_that_rq_did_not_store(
     job.perform()
     work(queue)
     assert (received, body.call_count) == ([result], 1)
+
+
+def test_a_redelivery_that_has_lost_its_result_runs_on_failure(client: Client, queue: Queue) -> None:
+    function = declare(client, lambda: 300, key=client.once("payment", 60))
+    job = queue.enqueue(function, on_failure=Callback(on_failure))
+    # The job has no next step yet, so it keeps no result.
+    job.perform()
+    queue.enqueue(receipt, depends_on=job)
+    work(queue)
+    assert (job.get_status(), received) == ("failed", ["on_failure"])
