@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import threading
 from contextvars import ContextVar, copy_context
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -13,6 +15,7 @@ import pytest
 from celery import Celery, Task, chord, group, shared_task
 from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
+from celery.exceptions import Retry
 from holders import held_elsewhere
 from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError, Ticket
@@ -614,13 +617,55 @@ def test_the_key_of_an_unbound_task_warns_only_if_a_decorator_visibly_inserts(
         assert (KEY in caplog.text) == (decorator is inserting_first)
 
 
-def test_the_retry_of_a_task_with_only_a_key_keeps_it_for_ten_minutes(client: Client) -> None:
+@pytest.mark.parametrize("is_once", [False, True])
+@pytest.mark.parametrize(
+    ("options", "ttl"), [({}, 10), ({"ttl": 4}, 4), ({"ttl": timedelta(minutes=2)}, 120)]
+)
+def test_each_retry_keeps_its_key_for_its_delay_plus_one_ttl(
+    options: Any, ttl: float, is_once: bool, memory: list[str]
+) -> None:
     app = Celery(broker="memory://", set_as_current=False)
+    ttls = []
 
-    def sync(task: Any) -> float:
-        if not task.request.retries:
+    def sync(task: Any) -> None:
+        if task.request.retries:
+            ttls.append(Ticket.decode(task.request.headers[FIELD]).ttl)
+        if task.request.retries < 2:
             raise task.retry(countdown=30)
-        return Ticket.decode(task.request.headers[FIELD]).ttl
 
-    task: Any = app.task(sync, base=locked_task(client, key="a"), bind=True, shared=False)
-    assert task.apply().get() == 630
+    with Client(memory, **options) as client:
+        base = locked_task(client, key=client.once("a", 60) if is_once else "a", busy_delay=300)
+        task: Any = app.task(sync, base=base, bind=True, shared=False)
+        task.apply().get()
+    assert ttls == [30 + ttl] * 2
+
+
+EAGER_CALLS: dict[str, Callable[[Any, Client], Any]] = {
+    "delay": lambda task, _: task.delay(),
+    "apply": lambda task, _: task.apply(),
+    "chain": lambda task, _: (task.si() | task.si()).apply(),
+    "lock_key": lambda task, _: task.apply(lock_key="ticket"),
+    "mutex ticket": lambda task, _: task.lock_and_apply("ticket"),
+    "run-once ticket": lambda task, client: task.lock_and_apply(client.once("ticket", 60)),
+}
+
+
+@pytest.mark.parametrize("ending", ["raised", "raised later", "not returned"])
+@pytest.mark.parametrize("how", EAGER_CALLS)
+def test_an_eager_retry_that_celery_does_not_run_releases_its_locks(
+    how: str, ending: str, client: Client
+) -> None:
+    app = Celery(broker="memory://", set_as_current=False)
+    app.conf.update(task_always_eager=True, task_eager_propagates=True)
+
+    def sync(task: Any) -> Any:
+        is_raised = ending == "raised" or task.request.retries > 0
+        retry = task.retry(countdown=30, throw=is_raised)
+        return None if ending == "not returned" else retry
+
+    base = locked_task(client, key="key", when_held="fail")
+    task = app.task(sync, base=base, bind=True, shared=False)
+    with contextlib.nullcontext() if ending == "not returned" else pytest.raises(Retry):
+        EAGER_CALLS[how](task, client)
+    assert [name for name in ("key", "ticket") if client.mutex(name).locked()] == []
+    assert not client.once("ticket", 60).is_done()
