@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import functools
+import sys
 import textwrap
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import schedule
 from fastapi import APIRouter, FastAPI
-from flask import Flask, session
+from flask import Blueprint, Flask, session
 from quorlock import AsyncClient, Client, InvalidArgumentError
 from starlette.applications import Starlette
 
@@ -21,10 +24,13 @@ def logged(function: Any) -> Any:
     return wrapper
 
 
-@pytest.fixture(params=[FastAPI, APIRouter, Flask, Starlette], ids=lambda kind: kind.__name__)
+@pytest.fixture(
+    params=[FastAPI, APIRouter, Flask, Blueprint, Starlette], ids=lambda kind: kind.__name__
+)
 def module(request: pytest.FixtureRequest) -> dict[str, Any]:
     """Returns the globals of a module with an application, whose decorator for routes is `route`."""
-    app: Any = request.param() if request.param is not Flask else Flask("shop")
+    arguments = {Flask: ["shop"], Blueprint: ["shop", "shop"]}.get(request.param, [])
+    app: Any = request.param(*arguments)
 
     def add_route(function: Any) -> Any:
         app.add_route("/", function)
@@ -80,8 +86,84 @@ def test_decorator_above_a_route_is_rejected(
         locked_view = lock(Views.view)
         """,
         "locked_view = lock(route(lambda: None))",
+        """
+        @route
+        def view(): ...
+        @lock
+        @wraps(view)
+        def locked_view(): ...
+        """,
+        """
+        @route
+        def view(): ...
+        views = [view]
+        del view
+        lock(views[0])
+        """,
     ],
-    ids=["below", "locked copy", "copy of a wrapper", "same name", "copy of a method", "lambda"],
+    ids=["below", "copy", "copy of a wrapper", "same name", "method", "lambda", "wraps", "unbound"],
 )
-def test_correct_program_is_accepted(program: str, module: dict[str, Any], client: Client) -> None:
-    exec(textwrap.dedent(program), {**module, "lock": client.locked("a")})
+@pytest.mark.parametrize("in_factory", [False, True])
+def test_correct_program_is_accepted(
+    program: str, in_factory: bool, module: dict[str, Any], client: Client
+) -> None:
+    program = textwrap.dedent(program)
+    if in_factory:
+        program = f"def create():\n{textwrap.indent(program, '    ')}\ncreate()"
+    exec(program, {**module, "lock": client.locked("a"), "wraps": functools.wraps})
+
+
+@pytest.mark.parametrize("owner", ["app", "site.app", "site.shop.app"])
+@pytest.mark.parametrize("view", ["view", "view[T]", "create"])
+def test_decorator_above_a_route_in_a_factory_is_rejected(
+    owner: str, view: str, client: Client
+) -> None:
+    for app in (FastAPI(), APIRouter(), Flask("shop"), Blueprint("shop", "shop")):
+        program = (
+            f"def create({owner.partition('.')[0]}):\n @lock\n @{owner}.post('/')\n def {view}(): ..."
+        )
+        module: dict[str, Any] = {"__name__": "shop", "lock": client.locked("a")}
+        exec(program, module)
+        site = SimpleNamespace(app=app, shop=SimpleNamespace(app=app))
+        with pytest.raises(InvalidArgumentError, match="is already a route"):
+            module["create"](app if owner == "app" else site)
+
+
+@pytest.mark.parametrize("is_default", [True, False])
+def test_decorator_above_a_job_of_the_schedule_package_is_rejected(
+    is_default: bool, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule.default_scheduler, "jobs", [])
+    timers: Any = schedule if is_default else schedule.Scheduler()
+    repeat: Any = schedule.repeat
+    locks: list[Any] = [client.locked("a"), client.scheduled("a"), client.mutex("a").using()]
+    for lock in locks:
+        with pytest.raises(InvalidArgumentError, match="is already a job of the `schedule` package"):
+
+            @lock
+            @repeat(timers.every().hour)
+            def above() -> None: ...
+
+        @repeat(timers.every().hour)
+        @lock
+        def below() -> None: ...
+
+        @repeat(timers.every().hour)
+        def unlocked() -> None: ...
+
+        lock(unlocked)
+
+
+@pytest.mark.parametrize("kind", [type("Scheduler", (), {}), print])
+def test_check_evaluates_nothing_of_the_application(
+    kind: Any, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Lazy:
+        def __getattribute__(self, name: str) -> Any:
+            pytest.fail(f"{name} was read")
+
+    # The application has its own module with this name.
+    own = SimpleNamespace(Scheduler=kind, default_scheduler=kind())
+    monkeypatch.setitem(sys.modules, "schedule", own)
+    module = {"lock": client.locked("a"), "lazy": Lazy(), "using": lambda _: logged}
+    exec("@lock\n@using(lazy)\ndef job(): ...", module)
