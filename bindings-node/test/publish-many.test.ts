@@ -15,7 +15,13 @@ import {
   type PublishJob,
   type PublishResult,
 } from 'quorlock'
-import { addLockedBulk, lockedProcessor, type BulkJob, type Locked } from 'quorlock/bullmq'
+import {
+  addLocked,
+  addLockedBulk,
+  lockedProcessor,
+  type BulkJob,
+  type Locked,
+} from 'quorlock/bullmq'
 import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { memory, PATIENT, waitUntil } from './nodes.js'
@@ -261,6 +267,40 @@ test('addLockedBulk rejects an ID that all jobs would share', async (t) => {
   const [client, queue] = [open(t), openQueue(t)]
   for (const job of [{ jobId: 'all' }, { deduplication: { id: 'all' } }])
     await assert.rejects(addLockedBulk(queue, [orderOf(client, 'one')], { job }), /each job's opts/)
+})
+
+test('a mutex rejects the deduplication modes that it would defeat, before any I/O', async (t) => {
+  const client = open(t)
+  const lock = client.mutex('product')
+  const add = t.mock.fn(() => Promise.resolve({ id: '1', opts: {} } as Job<Locked<object>>))
+  const queue = { add, getJob: () => Promise.resolve(undefined) }
+  const modes = (mode: object): object => ({ deduplication: { id: 'product', ...mode } })
+  // A check after the acquisition would not be reached.
+  const holder = await lock.acquire()
+  for (const mode of ['keepLastIfActive', 'replace']) {
+    const opts = modes({ [mode]: true })
+    const withDefault = { ...queue, defaultJobOptions: opts }
+    const row = { lock, name: 'index', data: {} }
+    const rethrowCause = (error: unknown): never => assert.fail((error as Error).cause as Error)
+    for (const publish of [
+      () => addLocked(queue, lock, 'index', {}, { job: opts }),
+      () => addLocked(withDefault, lock, 'index', {}, { job: { attempts: 2 } }),
+      () => addLockedBulk(queue, [{ ...row, opts }]).catch(rethrowCause),
+      () => addLockedBulk(withDefault, [row]).catch(rethrowCause),
+    ])
+      await assert.rejects(publish, {
+        name: 'InvalidArgumentError',
+        message: new RegExp(`${mode}.*\\bkey\\b`),
+      })
+  }
+  await holder.release()
+
+  const replacing = { ...queue, defaultJobOptions: modes({ replace: true }) }
+  assert.ok(await addLocked(replacing, client.once('once', RETENTION_MS), 'index', {}))
+  const allowed = [modes({ ttl: 1_000, extend: true }), modes({ replace: false })]
+  for (const [index, job] of [...allowed, { deduplication: undefined } as object].entries())
+    assert.ok(await addLocked(replacing, client.mutex(`allowed:${index}`), 'index', {}, { job }))
+  assert.equal(add.mock.callCount(), 4)
 })
 
 test('addLockedBulk applies the options of each job, and workers adopt the locks', async (t) => {
