@@ -3,8 +3,8 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once as eventOf } from 'node:events'
 import { createReadStream, createWriteStream, mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { createServer, get, request as post, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { createServer, get, IncomingMessage, request as post, type ServerResponse } from 'node:http'
+import { Socket, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -255,6 +255,29 @@ test('a request of `node:http` keeps the lock until its answer was read', async 
     server.closeAllConnections()
     server.close()
   }
+})
+
+test('an unread response of `node:http` is finished work, unlike an unread request', async (t) => {
+  const client = new Client(memory())
+  const server = createServer((_, response) => response.end('paid'))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.after(() => {
+    server.closeAllConnections()
+    server.close()
+  })
+  const { port } = server.address() as AddressInfo
+  const charge = (): Promise<IncomingMessage> =>
+    new Promise((resolve) => get({ port, host: '127.0.0.1' }, resolve))
+
+  const [single, several] = [client.once('single', 60_000), client.once('several', 60_000)]
+  await single.run(() => Promise.all([charge(), charge()]))
+  const ticket = await several.publish((ticket) => ticket.encode())
+  const response = await client.handle(ticket ?? assert.fail(), charge)
+  assert.equal(await text(response ?? assert.fail()), 'paid')
+  assert.deepEqual([await single.isDone(), await several.isDone()], [true, true])
+
+  const upload = client.once('upload', 60_000).run(() => new IncomingMessage(new Socket()))
+  await assert.rejects(upload, /has not been read/)
 })
 
 test('work that goes on by itself is waited for', async () => {
