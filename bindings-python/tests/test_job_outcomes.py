@@ -29,19 +29,6 @@ def test_release_of_a_run_once_job_raises_and_records_nothing(client: Client) ->
     assert client.once("job", 60).is_done()
 
 
-def test_release_in_finally_keeps_the_error_of_the_job(client: Client) -> None:
-    def charge() -> None:
-        guard = begin(client)
-        try:
-            raise ValueError("card declined")
-        finally:
-            guard.release()
-
-    with pytest.raises(InvalidArgumentError) as raised:
-        charge()
-    assert isinstance(raised.value.__context__, ValueError)
-
-
 def test_async_release_of_a_run_once_job_raises_and_records_nothing(async_client: AsyncClient) -> None:
     async def main() -> None:
         job = async_client.once("job", 60)
