@@ -7,7 +7,6 @@ import contextlib
 import gc
 import weakref
 from concurrent.futures import Future
-from typing import Any
 
 import pytest
 from quorlock import AsyncClient, Client, Guard, InvalidArgumentError, QuorlockError
@@ -93,8 +92,8 @@ def test_block_does_not_record_a_job_that_gave_up(client: Client) -> None:
     assert not client.once("payment", 60).is_done()
 
 
-@pytest.mark.parametrize("wrap", [lambda call: call, asyncio.shield], ids=["awaited", "shielded"])
-def test_asyncio_keeps_only_a_new_exception(async_client: AsyncClient, wrap: Any) -> None:
+@pytest.mark.parametrize("is_shielded", [False, True])
+def test_asyncio_keeps_only_a_new_exception(async_client: AsyncClient, is_shielded: bool) -> None:
     async def job(*, fails: bool) -> None:
         guard = await async_client.once("payment", 60).begin()
         assert guard is not None
@@ -102,7 +101,7 @@ def test_asyncio_keeps_only_a_new_exception(async_client: AsyncClient, wrap: Any
             if fails:
                 raise TimeoutError
         finally:
-            await wrap(guard.release())
+            await (asyncio.shield(guard.release()) if is_shielded else guard.release())
 
     async def main() -> None:
         try:

@@ -16,7 +16,7 @@ from concurrent.futures import (
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from quorlock import AsyncClient, Client, InvalidArgumentError
+from quorlock import AsyncClient, Client, InvalidArgumentError, Ticket
 from quorlock._results._deferred_results import follow, hold_for
 
 if TYPE_CHECKING:
@@ -72,12 +72,15 @@ def test_handle_waits_for_the_calls_of_each_executor(client: Client, kind: Any) 
     assert list(results or ()) == [1, 2, 3]
 
 
-def test_asyncio_handles_and_schedules_a_map(client: Client, async_client: AsyncClient) -> None:
+def test_asyncio_handles_and_schedules_a_map(async_client: AsyncClient) -> None:
     async def work(*_: object) -> Any:
         return finished("1", "2")
 
+    async def send(ticket: Ticket) -> str:
+        return ticket.encode()
+
     async def main() -> None:
-        ticket = await async_client.once("bill", 60).publish(lambda ticket: ticket.encode())
+        ticket = await async_client.once("bill", 60).publish(send)
         assert list(await async_client.handle(ticket or "", work) or ()) == [1, 2]
         assert await async_client.once("bill", 60).is_done()
         await async_client.schedule("report").run_now(work)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import functools
 import sys
 import textwrap
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 import pytest
 import schedule
@@ -14,6 +15,8 @@ from fastapi import APIRouter, FastAPI
 from flask import Blueprint, Flask, session
 from quorlock import AsyncClient, Client, InvalidArgumentError
 from starlette.applications import Starlette
+
+type Decorator = Callable[[Callable[[], None]], Callable[[], None]]
 
 
 def logged(function: Any) -> Any:
@@ -135,8 +138,8 @@ def test_decorator_above_a_job_of_the_schedule_package_is_rejected(
 ) -> None:
     monkeypatch.setattr(schedule.default_scheduler, "jobs", [])
     timers: Any = schedule if is_default else schedule.Scheduler()
-    repeat: Any = schedule.repeat
-    locks: list[Any] = [client.locked("a"), client.scheduled("a"), client.mutex("a").using()]
+    repeat: Callable[[object], Decorator] = cast("Any", schedule).repeat
+    locks: list[Decorator] = [client.locked("a"), client.scheduled("a"), client.mutex("a").using()]
     for lock in locks:
         with pytest.raises(InvalidArgumentError, match="is already a job of the `schedule` package"):
 
