@@ -144,6 +144,10 @@ class Player {
       if (action === 'fail') throw DECLINED
       if (action === 'lose') await this.#client.simulateLoss(step.lock ?? LOCK)
       if (action === 'close') await this.#client.close(0)
+      if (action === 'begin_closing') {
+        await this.#beginClosing()
+        await this.#client.mutex('receipt').using(() => undefined)
+      }
       if (action === 'fence') seen.fenced = await fence(guard)
       guard?.check()
       return null
@@ -229,7 +233,20 @@ class Player {
     await guard[Symbol.asyncDispose]()
   }
 
-  async close(): Promise<void> {
+  async #beginClosing(): Promise<void> {
+    void this.#client.close(600_000)
+    await waitUntil('the client is closing', () => Reflect.get(this.#client, 'isClosing') === true)
+  }
+
+  #running: Guard | null = null
+
+  async close(when: string): Promise<void> {
+    if (when === 'during a job') {
+      this.#running = await this.#client.once('running', 60_000).begin()
+      await this.#beginClosing()
+      return
+    }
+    this.#running?.abandon()
     await this.#client.close()
   }
 

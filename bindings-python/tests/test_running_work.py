@@ -116,6 +116,7 @@ def test_close_keeps_the_lock_until_the_work_ends(
         running = pool.submit(wrapper, owner, work)
         try:
             assert started.wait(30)
+            assert not owner.close(0)
             closing = pool.submit(owner.close, 30)
             wait_until("the idle lock is free", lambda: not client.mutex(idle.resource).locked())
             assert guards[0].loss == "closed"
@@ -128,6 +129,20 @@ def test_close_keeps_the_lock_until_the_work_ends(
     assert not client.mutex("a").locked()
 
 
+@pytest.mark.parametrize("wrapper", [in_handle, in_schedule])
+def test_job_that_closes_its_client_is_recorded(
+    wrapper: Callable[[Client, Work], None], memory: list[str], client: Client
+) -> None:
+    owner, runs = Client(memory), list[bool]()
+    wrapper(owner, lambda _: runs.append(owner.close(600)))
+    assert runs == [False]
+    assert owner.close(30)
+    if wrapper is in_handle:
+        assert client.once("a", 60).is_done()
+    else:
+        assert getattr(client.schedule("a").last_run(), "outcome", None) == "succeeded"
+
+
 @pytest.mark.parametrize("wrapper", WRAPPERS)
 @pytest.mark.parametrize("is_signalled", [False, True])
 def test_close_inside_the_work_does_not_wait_for_it(
@@ -137,7 +152,9 @@ def test_close_inside_the_work_does_not_wait_for_it(
 
     def close(*_: object) -> None:
         started = time.monotonic()
-        seen.extend([owner.close(40), time.monotonic() - started < 20])
+        # A job is interrupted after half of the timeout.
+        timeout = 0.2 if wrapper in (in_handle, in_schedule) else 40
+        seen.extend([owner.close(timeout), time.monotonic() - started < 20])
 
     def work(guard: Guard) -> None:
         if is_signalled:

@@ -108,7 +108,7 @@ def test_abandoned_run_is_taken_over(client: Client, due: datetime) -> None:
 def test_run_of_a_closed_client_is_taken_over(memory: list[str], client: Client, due: datetime) -> None:
     closing = Client(memory)
     with pytest.raises(QuorlockError):
-        closing.schedule("report").run(lambda guard, due: closing.close(), due)
+        closing.schedule("report").run(lambda guard, due: closing.close(0), due)
     assert client.schedule("report").run(nothing, due)
 
 

@@ -164,7 +164,7 @@ static quorlock_status close_client(const quorlock_guard *guard, void *user_data
     const char *name;
     bool finished = true;
     OK(quorlock_guard_resource(guard, &name));
-    OK(quorlock_client_close(queued->client, 100, &finished));
+    OK(quorlock_client_close(queued->client, 0, &finished));
     CHECK(!finished && !quorlock_guard_is_held(guard));
     /* The lock stays until this function returns. */
     EXPECT(QUORLOCK_CONTENDED, quorlock_mutex_try_acquire(rival, name, NULL, &none));

@@ -87,10 +87,14 @@ class Player:
             if action == "lose":
                 await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
             elif action == "close":
-                await settled(self.driver.client.close())
+                await settled(self.driver.client.close(0))
             elif action == "close_and_return":
-                await settled(self.driver.client.close())
+                await settled(self.driver.client.close(0))
                 return
+            elif action == "begin_closing":
+                assert not await settled(self.driver.client.close(600))
+                nested: Any = await settled(self.driver.client.mutex("receipt").acquire())
+                await settled(nested.release())
             elif action == "fence":
                 assert guard is not None
                 seen["fenced"] = await self._fence(guard)
@@ -160,7 +164,16 @@ class Player:
     def give_back(self, *_: object) -> None:
         assert self.driver.wait_for(self.driver.give_back())
 
-    def close(self, *_: object) -> None:
+    def close(self, when: str, *_: object) -> None:
+        client, wait_for = self.driver.client, self.driver.wait_for
+        if when == "during a job":
+            self.guards["running"] = wait_for(client.once("running", 60).begin())
+            # The public method would block this thread until that job ends.
+            self.closing = client._native.close(600, False)
+            wait_until("the client is closing", client._native.is_closing)
+            return
+        if (running := self.guards.pop("running", None)) is not None:
+            running.abandon()
         self.driver.close_client()
 
     def open(self, *_: object) -> None:

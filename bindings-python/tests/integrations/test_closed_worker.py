@@ -23,7 +23,7 @@ def test_job_keeps_its_locks_until_it_ends(queue: str, broker_and_node: Servers)
     held: list[str] = []
 
     async def work(guard: Any) -> None:
-        await settled(guard._client.close())
+        await settled(guard._client.close(0))
         # The client would have freed the locks by now.
         await pause(guard._client, 0.3)
         held.extend(sorted(lock.resource for lock in observer.locks()))

@@ -113,10 +113,9 @@ async fn calls_that_race_with_close_fail_or_release_their_lock() {
         for _ in 0..round % 7 {
             tokio::task::yield_now().await;
         }
-        assert!(
-            closing.close(HANG_TIMEOUT).await.expect("closes"),
-            "round {round}"
-        );
+        // `close` would first wait for the job of an adoption that has won the race.
+        let closed = closing.start_close_now(HANG_TIMEOUT).await;
+        assert!(closed.expect("closes"), "round {round}");
         let ended = |error: quorlock::Error| {
             let kinds = [ErrorKind::Closed, ErrorKind::NotHeld, ErrorKind::LeaseLost];
             assert!(kinds.contains(&error.kind()), "round {round}: {error}");
@@ -164,7 +163,7 @@ async fn close_drop_and_cancel_do_not_spend_a_ticket() {
             }
             _ => {
                 let _guard = closing.adopt(&ticket).await.expect("unused");
-                assert!(closing.close(HANG_TIMEOUT).await.expect("closes"));
+                assert!(closing.start_close_now(HANG_TIMEOUT).await.expect("closes"));
             }
         }
         let error = loop {

@@ -72,9 +72,9 @@ async fn job_can_use_its_client_but_no_delivery_or_firing_starts() {
     let step = begin(&worker, "step").await.expect("is part of the job");
     step.complete().await.expect("held");
 
-    let rejected = worker.adopt(&queued, ()).await.expect_err("closing");
+    let rejected = worker.adopt(&queued).await.expect_err("closing");
     assert_eq!(rejected.kind(), ErrorKind::Closed);
-    assert!(other.adopt(&queued, ()).await.expect("held").is_adopted());
+    assert!(other.adopt(&queued).await.expect("held").is_adopted());
     let firing = worker.schedule("nightly").manual_firing().expect("valid");
     let rejected = firing.begin(()).await.expect_err("closing");
     assert_eq!(rejected.kind(), ErrorKind::Closed);
@@ -110,7 +110,9 @@ async fn job_under_a_key_ends_when_another_caller_receives_the_lock() {
     let job = worker.mutex("a").acquire(()).await.expect("free");
     job.begin_job().expect("open");
     let next = worker.mutex("a").start_acquire(().into());
-    let (started, closing) = (Instant::now(), start_closing(&worker).await);
+    let (started, closing) = (Instant::now(), worker.start_close(LIMIT));
+    // A lock is handed over only in its first 10 ms.
+    sleep(Duration::from_millis(2)).await;
     assert_eq!(job.loss(), None);
     job.release().await.expect("held");
     assert!(job.was_handed_over());
