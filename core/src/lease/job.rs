@@ -172,7 +172,7 @@ impl Job {
         self.is_once.then(|| locked(&self.outcome).done_ms)?
     }
 
-    /// Makes `complete` record the job even if it finds the keys gone, as it does for a firing.
+    /// Makes `complete` record the job even if it finds the keys gone, as it does for a run-once job.
     pub(crate) fn keep_finished_work(&self) {
         locked(&self.outcome).keeps_finished_work = true;
     }
@@ -193,9 +193,13 @@ impl Job {
     /// Handles a loss that `complete` found after the work had finished. Returns true if the job is still recorded.
     pub(super) fn accept_late_loss(&self, loss: Option<Loss>) -> bool {
         let mut outcome = locked(&self.outcome);
-        let keeps_work = outcome.keeps_finished_work || self.is_firing;
-        outcome.has_late_loss = keeps_work && loss == Some(Loss::Majority);
+        outcome.has_late_loss = self.keeps_work(&outcome) && loss == Some(Loss::Majority);
         outcome.has_late_loss
+    }
+
+    /// Returns true if finished work is recorded even if its keys turn out to be gone.
+    fn keeps_work(&self, outcome: &Outcome) -> bool {
+        outcome.keeps_finished_work || self.is_once || self.is_firing
     }
 
     /// Returns true if [`Job::accept_late_loss`] has accepted a loss.
@@ -206,9 +210,8 @@ impl Job {
     /// Returns true if a job that ended as [`End::Done`] counts as recorded although its release found no keys.
     pub(super) fn survives(&self, loss_at_release: Option<Loss>) -> bool {
         let outcome = locked(&self.outcome);
-        let keeps_work = outcome.keeps_finished_work || self.is_firing;
         let is_late = outcome.has_late_loss || loss_at_release == Some(Loss::Majority);
-        outcome.skips_final_renewal || keeps_work && is_late
+        outcome.skips_final_renewal || self.keeps_work(&outcome) && is_late
     }
 
     /// Makes the end of the lease the end of `run`.

@@ -265,6 +265,36 @@ fn a_job_whose_record_fails_reports_that_its_command_succeeded() {
     assert!(ran.err.contains(notice), "{ran:?}");
 }
 
+/// Flushes the server while the command runs, before the first renewal. `job` receives the `--nodes` flag.
+fn assert_recorded_after_a_flush(job: impl FnOnce(&str) -> String, repeat_code: i32) {
+    let server = Server::start(ServerKind::Valkey);
+    let nodes = format!("--nodes={}", server.url());
+    let job = job(&nodes);
+    let mut args = vec!["run", "--ttl=2m", &nodes];
+    args.extend(job.split_whitespace());
+    args.extend(["--", "sh", "-c", "echo in; read line; true"]);
+    let mut first = Running::start_with_input(&args);
+    assert_eq!(first.line(), "in");
+    server.expect_ok(&["FLUSHDB"]);
+    first.close_input();
+    let ran = first.end();
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    assert!(ran.err.contains("The run is recorded"), "{ran:?}");
+    let again = run(&args);
+    assert_eq!((again.code, &again.out[..]), (Some(repeat_code), ""));
+}
+
+#[test]
+fn a_run_once_job_succeeds_if_only_its_release_finds_the_key_gone() {
+    assert_recorded_after_a_flush(|_| "a --once=1h".to_owned(), 0);
+}
+
+#[test]
+fn a_job_with_a_ticket_succeeds_if_only_its_release_finds_the_key_gone() {
+    let job = |nodes: &str| format!("--ticket={}", run(&["run", "a", "--detach", nodes]).out);
+    assert_recorded_after_a_flush(job, 77);
+}
+
 #[test]
 fn a_waiter_takes_over_an_unfinished_run_once_job() {
     let once = ["run", "running:works", "--once", "1h", "--", "sh", "-c"];

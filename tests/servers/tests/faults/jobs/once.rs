@@ -167,9 +167,8 @@ fn job_is_reported_as_done_if_its_completion_mark_has_no_ttl() {
     assert!(job.is_done().expect("answered"));
 }
 
-/// A caller that gets this error rolls its work back, so the job must be able to run again.
 #[test]
-fn complete_fails_and_the_job_can_run_again_if_a_majority_lost_the_lock_key() {
+fn complete_records_only_a_run_once_job_if_a_majority_lost_the_lock_key() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     let forget = |key: &str| {
@@ -181,13 +180,10 @@ fn complete_fails_and_the_job_can_run_again_if_a_majority_lost_the_lock_key() {
     let job = client.once("report", RETENTION);
     let guard = job.begin(()).expect("answered").expect("not done");
     forget("report");
-    let error = guard.complete().expect_err("gone");
-    assert_eq!(
-        (error.kind(), error.operation()),
-        (ErrorKind::LeaseLost, Some("complete"))
-    );
-    let again = job.begin(within(5_000)).expect("answered");
-    again.expect("not done").complete().expect("held");
+    guard.complete().expect("the work has finished");
+    assert_eq!(guard.loss(), Some(quorlock::Loss::Majority));
+    assert!(job.begin(within(5_000)).expect("answered").is_none());
+    // A caller that gets an error rolls its work back, so that job must be able to run again.
     let ticket = client.mutex("order").acquire(()).expect("free").detach();
     let ticket = ticket.expect("held");
     let adopted = client.adopt(&ticket).expect("the first adopter");
