@@ -107,6 +107,20 @@ test('a repeated flow receives the result of its skipped run-once child', async 
   }
 })
 
+test('a child completes if it loses its lock while its result is saved', async (t) => {
+  const flows = new Flows(t)
+  const parent = await flows.add()
+  let loss: Promise<unknown> | undefined
+  const toJSON = (): number => {
+    loss ??= flows.client.simulateLoss('line')
+    return 300
+  }
+  await flows.deliver(await flows.next(), returning({ toJSON }))
+  await loss
+  assert.deepEqual(await resultsOf(parent), [300])
+  assert.ok(await flows.once.isDone())
+})
+
 test('a parent does not receive a Subject, even from a skipped child', async (t) => {
   for (const result of [new Subject(), [1, new Subject()]]) {
     const flows = new Flows(t)

@@ -270,3 +270,29 @@ test('work() keeps the ticket when it replaces the data of its job', async (t) =
   await new Steps(client).process({ data: { step: 1, quorlock }, updateData } as never)
   assert.deepEqual(updateData.mock.calls[0]?.arguments, [{ step: 2, quorlock }])
 })
+
+test('a @Locked job with an unawaited fence fails permanently, unless it threw', async (t) => {
+  t.mock.method(process, 'emitWarning', () => undefined)
+  for (const throws of [false, true]) {
+    const name = `unfenced-${++last}`
+
+    @Processor(name)
+    class Payments extends WorkerHost {
+      @Locked('a')
+      process(): Promise<void> {
+        void currentGuard().fence(() => new Promise(() => undefined))
+        return throws ? Promise.reject(new Error('declined')) : Promise.resolve()
+      }
+    }
+
+    const app = await start(name, Payments)
+    await app.init()
+    t.after(() => app.close())
+    const queue = app.get<Queue>(getQueueToken(name))
+    const job = await queue.add('pay', {}, { attempts: 2 })
+    await waitUntil('the job fails', () => job.isFailed())
+    const failed = await queue.getJob(job.id ?? '')
+    assert.match(failed?.failedReason ?? '', throws ? /declined/ : /not awaited/)
+    assert.equal(failed?.attemptsMade, throws ? 2 : 1)
+  }
+})

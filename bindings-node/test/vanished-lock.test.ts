@@ -136,3 +136,20 @@ test('a @Locked method rejects, unless it processes a queued job', async (t) => 
     await module.close()
   }
 })
+
+test('once.run records a finished job', async (t) => {
+  const { client, redis } = await setUp(t)
+  const once = client.once('a', 60_000)
+  assert.equal(await once.run(() => redis.flushdb()), true)
+  assert.ok(await once.isDone())
+})
+
+test('a job completes if the ACL denies the record of its run-once key', async (t) => {
+  const { client, redis, queue, nextJob } = await setUp(t)
+  t.mock.method(process, 'emitWarning', () => undefined)
+  await addLocked(queue, client.mutex('a'), 'pay', {})
+  const deny = (): Promise<unknown> =>
+    redis.call('ACL', 'SETUSER', 'default', '-set', '-psetex', '-setex')
+  const options = { key: () => client.once('b', 60_000), acquire: { ttlMs: 2_000 } }
+  assert.equal(await lockedProcessor(client, deny, options)(await nextJob()), 'OK')
+})
