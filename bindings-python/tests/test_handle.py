@@ -153,9 +153,9 @@ def test_work_that_returns_a_function_is_not_done(handle: Any, ticket: str, char
     assert handle(ticket, lambda _: charge, inspect_result=False) is charge
 
 
-def test_a_job_that_lost_its_lock_is_not_done(handle: Any, ticket: str) -> None:
+def test_a_job_that_is_notified_of_a_loss_is_not_done(handle: Any, ticket: str) -> None:
     with pytest.raises(LeaseLostError):
-        handle(ticket, lambda guard: guard._client.simulate_loss("job"))
+        handle(ticket, lambda guard: guard._client.simulate_loss("job"), on_lost=lambda _: None)
     assert handle(ticket, lambda _: "paid", wait=5) == "paid"
 
 

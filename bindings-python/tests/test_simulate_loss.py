@@ -125,6 +125,7 @@ def test_run_once_job_can_run_again(client: Client) -> None:
     assert first is not None
     with pytest.raises(LeaseLostError), first:
         client.simulate_loss("a")
+        first.check()
     second = job.begin(wait=0)
     assert second is not None
     second.complete()

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 from pages import blocks
-from quorlock import LeaseLostError
 
 
 def run_example(containing: str, nodes: list[str], wait: float = 0) -> dict[str, Any]:
@@ -54,8 +53,7 @@ def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(mem
         db.set_authorizer(lambda *_: sqlite3.SQLITE_OK)
 
         db.set_trace_callback(lose_lock_at_commit)
-        with pytest.raises(LeaseLostError):
-            webhook(event)
+        assert webhook(event) == 200
         db.set_trace_callback(None)
 
         assert webhook(event) == 200

@@ -86,6 +86,9 @@ class Player:
                 raise Declined
             if action == "lose":
                 await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
+            elif action == "lose_and_return":
+                await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
+                return
             elif action == "close":
                 await settled(self.driver.client.close(0))
             elif action == "close_and_return":
