@@ -291,7 +291,7 @@ fn a_run_once_job_succeeds_if_only_its_release_finds_the_key_gone() {
 
 #[test]
 fn a_job_with_a_ticket_succeeds_if_only_its_release_finds_the_key_gone() {
-    let job = |nodes: &str| format!("--ticket={}", run(&["run", "a", "--detach", nodes]).out);
+    let job = |nodes: &str| format!("--ticket={}", run(&["ticket", "a", nodes]).out);
     assert_recorded_after_a_flush(job, 77);
 }
 
