@@ -24,8 +24,8 @@ pub struct CredentialsRequestHandle {
 
 /// The type of `credentials`, which the library calls to get the credentials for a server.
 ///
-/// The library calls it for each new connection. The library calls it again before the current
-/// credentials expire, and after the server rejects them. If the server rejected the previous
+/// The library calls it when it connects, unless the current credentials are still valid. It calls it
+/// again before they expire, and after the server rejects them. If the server rejected the previous
 /// credentials, `was_refused` is 1. `node` is the server's address without user or password.
 ///
 /// Supply the credentials by calling `quorlock_credentials_give` with `asked`. If the callback returns

@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
+use crate::node::redis::auth::Identity;
 use crate::node::redis::dialer::Dialer;
 use crate::protocol::{Encoded, RespValue, classify};
 use crate::types::CLUSTER_SLOTS;
@@ -63,13 +64,13 @@ pub(super) async fn fetch_slots(
     let replies = servers.iter().map(|at| {
         let command = &command;
         async move {
-            let identity = dialer
-                .auth
-                .identity(&dialer.config.address.member_address(at.clone()))
-                .await?;
-            let (tls, login) = (identity.tls.as_ref(), &identity.login);
-            let reply = dialer.query(at, tls, login, command).await;
-            let reply = dialer.auth.record_login(reply)?;
+            let query = |identity: Identity| async move {
+                let (tls, login) = (identity.tls.as_ref(), &identity.login);
+                let reply = dialer.query(at, tls, login, command).await;
+                dialer.auth.record_login(reply)
+            };
+            let address = dialer.config.address.member_address(at.clone());
+            let reply = dialer.auth.attempt(&address, query).await?;
             Ok((parse_slots(&reply)?, at))
         }
     });

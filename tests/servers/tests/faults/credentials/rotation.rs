@@ -383,6 +383,38 @@ async fn unusable_provider_result_is_reported() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attempts_during_an_outage_share_one_result_of_the_provider() {
+    for (lifetime, expected_calls) in [(Some(Duration::from_secs(3600)), 1), (None, 2)] {
+        let servers = Servers::start(1, ServerKind::Valkey);
+        rotate(&servers, "right");
+        let calls = Arc::new(AtomicU32::new(0));
+        let count = Arc::clone(&calls);
+        let builder = patient().credentials(move |_| {
+            count.fetch_add(1, Ordering::Relaxed);
+            let credentials = Credentials::new().password("right");
+            std::future::ready(Some(match lifetime {
+                Some(lifetime) => credentials.valid_for(lifetime),
+                None => credentials,
+            }))
+        });
+        let client = builder.connect(as_app(&servers)).expect("valid");
+        let _held = hold_many(&client, 1).await;
+        servers[0].kill();
+        eventually_async(LONG, "the provider is called", || {
+            calls.load(Ordering::Relaxed) >= expected_calls
+        })
+        .await;
+        // The holder makes about 20 attempts in this time.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(
+            calls.load(Ordering::Relaxed),
+            expected_calls,
+            "{lifetime:?}"
+        );
+    }
+}
+
 /// A token service can lose a request. Waiting for that request to time out would let the locks expire.
 #[tokio::test]
 async fn hung_provider_call_is_followed_by_a_second_call() {
