@@ -272,9 +272,9 @@ impl fmt::Display for Warning {
             Warning::NoPersistence(node) => write!(
                 f,
                 "{node} has AOF persistence off, so a restart loses its records of completed jobs and the locks of \
-                 queued jobs, and pauses its locking. Set appendonly yes and appendfsync always, or choose a \
-                 managed plan that persists every write. Turn AOF on while the server is running, because a restart \
-                 that turns it on discards the existing data. Every write then waits for the disk"
+                 queued jobs. Set appendonly yes, or choose a managed plan with AOF. Turn AOF on while the server is \
+                 running, because a restart that turns it on discards the existing data. To also survive a power \
+                 loss, set appendfsync always, which makes every write wait for the disk"
             ),
             Warning::WeakVote(node) => write!(
                 f,
