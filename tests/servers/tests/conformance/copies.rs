@@ -150,3 +150,21 @@ fn listing_returns_every_copy_although_copies_are_deleted_between_pages() {
         }
     }
 }
+
+#[test]
+fn one_job_deletes_many_expired_copies() {
+    let harness = &mut Harness::new("expired copies", EVICTING);
+    harness.prepare((0..20).map(|number| mark_done(&format!("job{number}"), 2_000)));
+    thread::sleep(Duration::from_millis(2_050));
+    harness.prepare([mark_done("kept", LONG_MS)]);
+    let fence = keys("kept").fence();
+    // This command lists the members of any sorted set.
+    let keys = keys("kept").helper_as_mutex(fence);
+    for (target, reply) in harness.replies(&Command::ReadAddresses { keys }) {
+        let members = format!("{reply:?}");
+        assert!(
+            members.contains("kept") && !members.contains("job"),
+            "{target}: {members}"
+        );
+    }
+}

@@ -208,3 +208,27 @@ fn completed_job_never_counts_as_open_while_its_slot_migrates() {
     cluster.assign_slot(slot, 0, 1);
     assert!(is_done(&evicted).expect("the copy has moved"));
 }
+
+#[test]
+fn one_check_deletes_256_expired_copies_with_one_command() {
+    const ADD: &str =
+        "for job = 1, 600 do redis.call('ZADD', KEYS[1], job - 1e15, 'job:' .. job) end";
+    let rule = documented_rule()[3..].join(" ");
+    for kind in ServerKind::tested() {
+        let options = ServerOptions::new(kind).config(CACHE).user("app", &rule);
+        let server = options.start().expect("starts");
+        let client = patient().key_prefix("app:");
+        let client = client.connect([server.url_as("app", "hunter2")]);
+        let client = blocking::Client::from(client.expect("valid"));
+        pay(&client, "kept");
+        server.command(&["EVAL", ADD, "1", "app:quorlock:fence"]);
+        server.expect_ok(&["CONFIG", "RESETSTAT"]);
+        for left in [345, 89, 1] {
+            assert!(!client.once("new", RETENTION).is_done().expect("answered"));
+            let count = server.command(&["ZCOUNT", "app:quorlock:fence", "-inf", "(0"]);
+            assert_eq!(count.int(), Some(left), "{kind:?}");
+        }
+        let stats = server.command(&["INFO", "commandstats"]).text();
+        assert!(stats.expect("a string").contains("cmdstat_zrem:calls=3,"));
+    }
+}
