@@ -21,7 +21,8 @@ pub(super) fn policy_warning(
     if caps.has_evicted_records {
         return Some(Warning::EvictedRecords(node.to_owned()));
     }
-    let is_safe = info.turnover_min().is_some() && !info.evicts_any_key() && caps.queue;
+    let spares_locks = info.turnover_min().is_some() && (!info.is_lfu() || caps.raises_frequency);
+    let is_safe = spares_locks && !info.evicts_any_key() && caps.queue;
     (!is_safe).then(|| Warning::Evicts(node.to_owned(), policy.to_owned()))
 }
 

@@ -13,7 +13,8 @@ use crate::config::{NodeAddress, Settings};
 use crate::error::{Fault, FaultClass, words};
 use crate::node::{ALTERNATING_SERVERS, Node, ServerTime, VoteStatus};
 use crate::protocol::{
-    CLOCK_TOLERANCE_MICROS, Capabilities, Command, EVICTED_RECORDS, EVICTS_LOCKS, Reply, ServerInfo,
+    CLOCK_TOLERANCE_MICROS, Capabilities, Command, EVICTED_RECORDS, EVICTS_LOCKS, EVICTS_NEW_KEYS,
+    Reply, ServerInfo,
 };
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::{Kind, report};
@@ -105,6 +106,8 @@ pub enum Warning {
     EvictsLocks(String),
     /// The node has evicted keys under an `allkeys-*` policy, so it cannot confirm that a run-once job is not done.
     EvictedRecords(String),
+    /// The node is full, has an LFU policy, and denies the commands that protect lock keys, so its grants do not count.
+    EvictsNewKeys(String),
 }
 
 report! {
@@ -125,7 +128,8 @@ impl Warning {
         Warning::SameServer(..) => "same_server",
         Warning::NotPrimary(_) => "not_primary",
         Warning::Mode(..) => "mode",
-        Warning::Evicts(..) | Warning::EvictsLocks(_) | Warning::EvictedRecords(_) => "evicts",
+        Warning::Evicts(..) | Warning::EvictsLocks(_) | Warning::EvictedRecords(_)
+            | Warning::EvictsNewKeys(_) => "evicts",
         Warning::Guarded(..) => "guarded",
         Warning::FewRights(..) => "few_rights",
         Warning::NoChannels(..) => "no_channels",
@@ -202,7 +206,13 @@ impl fmt::Display for Warning {
             ),
             Warning::Evicts(node, policy) => {
                 let (risk, remedy) = match policy.as_str() {
-                    "volatile-lru" | "volatile-lfu" | "volatile-lrm" => (
+                    "volatile-lfu" => (
+                        "held locks or the records of completed jobs, and this Redis user may not protect them. By \
+                         default, no lock can be acquired while it evicts",
+                        "Grant the ACL permissions listed in docs/operations/connecting.md, including +dump \
+                         +object|freq +restore, or set the policy to volatile-lru",
+                    ),
+                    "volatile-lru" | "volatile-lrm" => (
                         "the records of completed jobs, and this Redis user may not keep copies of them",
                         "Grant the ACL permissions listed in docs/operations/connecting.md, or set the policy to \
                          noeviction",
@@ -223,6 +233,9 @@ impl fmt::Display for Warning {
                 )
             }
             Warning::EvictsLocks(node) => write!(f, "{node} cannot grant locks: {EVICTS_LOCKS}"),
+            Warning::EvictsNewKeys(node) => {
+                write!(f, "{node} cannot grant locks: {EVICTS_NEW_KEYS}")
+            }
             Warning::EvictedRecords(node) => {
                 write!(f, "{node} cannot start run-once jobs: {EVICTED_RECORDS}")
             }

@@ -5,7 +5,7 @@ use crate::types::keys::{PERMITS_MAX, RESERVED_PREFIX};
 /// What can follow [`RESERVED_PREFIX`] in a key that stores data about users' locks.
 const LOCK_DATA: [&str; 4] = ["{", "=", "%", "fence"];
 /// What can follow it in a key that describes only a server.
-const CLIENT_DATA: [&str; 4] = ["marker", "trial", "identity:", "addresses"];
+const CLIENT_DATA: [&str; 5] = ["marker", "evictions", "trial", "identity:", "addresses"];
 
 /// The end of the key that records that a run-once job is done.
 const COMPLETION_RECORD: &str = ":spent:once";

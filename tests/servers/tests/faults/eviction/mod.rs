@@ -2,5 +2,7 @@
 
 pub(crate) mod cache;
 mod copies;
+mod hidden_limit;
+mod lfu;
 mod policies;
 mod remedies;

@@ -119,7 +119,8 @@ fn evicted_lock_gets_no_second_holder_under_the_common_policies() {
 #[ignore = "long: slow"]
 fn evicted_lock_gets_no_second_holder_under_the_other_policies() {
     for kind in ServerKind::tested() {
-        for policy in OTHER_POLICIES {
+        // LFU does not evict a held lock: see `lfu`.
+        for policy in OTHER_POLICIES.iter().filter(|one| !one.ends_with("lfu")) {
             check_held_lock(kind, policy);
         }
     }
