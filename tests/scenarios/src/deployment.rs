@@ -50,6 +50,12 @@ impl Deployment {
             Some(servers) => servers,
             None => start(plan)?,
         };
+        if servers.len() <= 2 {
+            // Behind a proxy, an empty server would delay each run's first lock by the longer grace.
+            for server in servers.iter() {
+                server.expect_ok(&["SET", "quorlock:marker", "o before - 1 0 0 -"]);
+            }
+        }
         let proxies = servers
             .iter()
             .map(|server| Proxy::start(server.addr()))
