@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorlock::{ClientBuilder, Error, EventKind, PublishOptions, Ticket, blocking};
 use quorlock_test_support::{Flow, Observed, Proxy, Server, ServerKind, Servers, eventually};
 
-use crate::helpers::{LONG, impatient, patient, proxies, urls};
+use crate::helpers::{LONG, impatient, mark_as_used, patient, proxies, urls};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WARNING: &str = "ticket_not_confirmed";
@@ -91,6 +91,7 @@ fn job_is_confirmed_although_the_engine_stops_when_publish_returns() {
 #[test]
 fn confirmation_that_fails_after_publish_has_returned_emits_a_warning() {
     let server = Servers::start(1, ServerKind::Valkey);
+    mark_as_used(&server);
     let proxies = proxies(&server);
     let (client, events) = connect(without_timeouts(), &proxies);
     publish(&client, || proxies[0].requests(Flow::Hold));
@@ -105,6 +106,7 @@ fn confirmation_that_fails_after_publish_has_returned_emits_a_warning() {
 #[test]
 fn close_waits_for_the_replies_to_a_confirmation() {
     let server = Servers::start(1, ServerKind::Valkey);
+    mark_as_used(&server);
     let proxies = proxies(&server);
     let (client, events) = connect(without_timeouts(), &proxies);
     let slow = Flow::delay(Duration::from_millis(200));
@@ -117,6 +119,7 @@ fn close_waits_for_the_replies_to_a_confirmation() {
 #[test]
 fn publish_with_a_mutex_returns_only_after_the_server_has_stored_the_confirmation() {
     let server = Servers::start(1, ServerKind::Valkey);
+    mark_as_used(&server);
     let proxies = proxies(&server);
     let (client, _events) = connect(without_timeouts(), &proxies);
     let send = |_: Ticket| {

@@ -12,7 +12,7 @@ use quorlock_test_support::{
     NewConnections, Proxy, Server, ServerKind, ServerOptions, Servers, eventually,
 };
 
-use crate::helpers::{LONG, assert_nothing_held, blocking, patient, value, within};
+use crate::helpers::{LONG, assert_nothing_held, blocking, mark_as_used, patient, value, within};
 
 /// Longer than any test here, so a key that is gone was deleted.
 const TTL: Duration = Duration::from_secs(120);
@@ -140,6 +140,7 @@ fn locks_survive_a_rename_with_two_or_three_servers() {
 fn locks_survive_a_rename_after_the_old_address_became_unreachable() {
     for in_one_step in [false, true] {
         let server = Server::start(ServerKind::Valkey);
+        mark_as_used(std::slice::from_ref(&server));
         let old = Proxy::start(server.addr());
         let steps = [vec![old.url(), server.url()], vec![server.url()]];
         locks_survive(

@@ -9,7 +9,7 @@ use quorlock_test_support::{
     Decision, Flow, Proxy, Reply, Rule, Server, ServerKind, Service, eventually,
 };
 
-use crate::helpers::{LONG, blocking, impatient_client, within};
+use crate::helpers::{LONG, blocking, impatient_client, mark_as_used, within};
 
 const SHORT: Duration = Duration::from_secs(30);
 const INITIAL: Duration = Duration::from_secs(60);
@@ -70,6 +70,7 @@ fn remaining(server: &Server) -> Vec<Duration> {
 fn replay_renewal(server: &Server, late_ttl: Duration) {
     let commands = Commands::default();
     let rule = Rule::without(&["CLIENT"]).and(recording(&commands));
+    mark_as_used(std::slice::from_ref(server));
     let service = Service::start(server, rule);
     let client = blocking(&[service.url()]);
     for (name, acquire) in LOCK_TYPES {
