@@ -146,7 +146,7 @@ pub struct CredentialsProvider(Arc<dyn Fn(CredentialsRequest) -> CredentialsFutu
 
 impl CredentialsProvider {
     /// Wraps `provider`.
-    pub(crate) fn new(
+    pub fn new(
         provider: impl Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync + 'static,
     ) -> Self {
         CredentialsProvider(Arc::new(provider))

@@ -37,6 +37,7 @@ counts! {
     Written = "writes accepted",
     Rejected = "late writes rejected",
     Closed = "clients closed",
+    DelayedAttempt = "connection attempts dropped or delayed",
     Sent = "commands sent",
     Ran = "commands run by servers",
     Cut = "messages lost",

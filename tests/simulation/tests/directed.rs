@@ -4,7 +4,7 @@ use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::counts::{Count, Counts};
 use quorlock_simulation::directed::{Grant, LeftKey, PauseCase, Script};
 use quorlock_simulation::plan::Order;
-use quorlock_simulation::scenario::Scenario;
+use quorlock_simulation::scenario::{Scenario, SlowReconnect};
 use quorlock_simulation::{Oracle, Outcome, run};
 
 fn play(script: Script, bug: Option<InjectedBug>) -> Outcome {
@@ -202,6 +202,17 @@ fn each_step_of_the_short_pause_prevents_a_second_holder() {
 }
 
 #[test]
+fn longer_grace_outlasts_a_slow_reconnect() {
+    for &cause in SlowReconnect::ALL {
+        println!("{cause:?}");
+        let script = Script::ShortPause(PauseCase::SlowReconnect(cause));
+        assert_eq!(accepted(script).of(Count::BeyondLimits), 0);
+        let bug = Some(InjectedBug::NoLongerGrace);
+        reported(script, bug, Oracle::Exclusion, "both hold it");
+    }
+}
+
+#[test]
 fn holder_that_misses_the_short_pause_may_have_a_second_holder() {
     for case in [PauseCase::NoWitness, PauseCase::AbsentHolder] {
         let script = Script::ShortPause(case);
@@ -243,10 +254,10 @@ fn missed_grace_does_not_excuse_a_lease_that_was_granted_after_the_loss() {
     reported(script, None, Oracle::Exclusion, "both hold it");
 }
 
-/// In this run a proxy switches servers between a new client's `HELLO` and the rest of its handshake. That client starts
-/// the grace, which the holder misses because the proxy keeps its connection open.
+/// In this run a proxy switches servers as new clients start, and keeps the holder's connection open. With a grace of
+/// 250 ms, the run ended with two holders.
 #[test]
-fn grace_may_start_on_a_connection_that_was_moved_during_its_handshake() {
+fn longer_grace_protects_a_holder_whose_connection_was_moved() {
     let outcome = run(&Order {
         seed: 135_005,
         scenario: Scenario::default_long_ttls().over_sockets(),
@@ -254,7 +265,7 @@ fn grace_may_start_on_a_connection_that_was_moved_during_its_handshake() {
         verbose: false,
     });
     assert_eq!(outcome.violation, None);
-    assert_eq!(outcome.counts.of(Count::BeyondLimits), 1);
+    assert_eq!(outcome.counts.of(Count::BeyondLimits), 0);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::directed::{is_holding, restart, sleep_ms, wait_until, wipe};
 use crate::judge::causes::Demand;
 use crate::net::faults::Trouble;
 use crate::net::server::Kept;
+use crate::scenario::SlowReconnect;
 use crate::user::{Stage, User};
 
 const HOLDER: usize = 1;
@@ -32,6 +33,8 @@ pub enum PauseCase {
     ReturnedRun,
     /// The server restarts empty after an outage of three seconds. The new client connects before the holder.
     Outage,
+    /// The server restarts empty after 100 ms, and the holder's next connection takes a second.
+    SlowReconnect(SlowReconnect),
     /// The server restarts empty, long before the first renewal of a long lease.
     RareRenewals,
     /// A proxy switches to a lagging replica just after a distant holder has acquired a long lease.
@@ -75,6 +78,13 @@ impl PauseCase {
         matches!(self, Self::HiddenFailover | Self::MovedConnection)
     }
 
+    pub(crate) fn slow_reconnects(self) -> &'static [SlowReconnect] {
+        let found = SlowReconnect::ALL
+            .chunks(1)
+            .find(|cause| self == Self::SlowReconnect(cause[0]));
+        found.unwrap_or_default()
+    }
+
     fn restores_key(self) -> bool {
         matches!(self, Self::EarlierOwner | Self::EarlierExpiry)
     }
@@ -83,6 +93,7 @@ impl PauseCase {
         matches!(
             self,
             Self::Outage
+                | Self::SlowReconnect(_)
                 | Self::RareRenewals
                 | Self::HiddenFailover
                 | Self::EarlierExpiry
@@ -225,10 +236,11 @@ impl PauseCase {
                 net.servers[node].return_to_run(0);
                 net.short_pauses.see_returned_run(node);
             }
-            Self::Outage => {
-                let (until, kept) = (now + 3_000_000, Kept::Nothing);
+            Self::Outage | Self::SlowReconnect(_) => {
+                let outage_ms = if self == Self::Outage { 3000 } else { 100 };
+                let (until, kept) = (now + outage_ms * 1000, Kept::Nothing);
                 trouble(stage, &Trouble::Crash { node, until, kept });
-                return sleep_ms(3000).await;
+                return sleep_ms(outage_ms).await;
             }
             _ => wipe(stage, node),
         }

@@ -3,8 +3,9 @@
 //!
 //! After each data loss, this file derives from the true events how long the server must wait. A client *misses* the
 //! wait if the server has waited that long, and a fault has kept the client away until the end. A slow round trip
-//! counts as such a fault only for the grace. Only a lease that the server granted to such a client before the loss may
-//! overlap with another holder. A wait that is too short, or a holder that reacts too late, excuses nothing.
+//! counts as such a fault only for the grace of 250 ms, and a slow reconnect never counts on its own. Only a lease that
+//! the server granted to such a client before the loss may overlap with another holder. A wait that is too short, or a
+//! holder that reacts too late, excuses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use crate::net::server::Kept;
 use crate::net::{Net, micros};
 use crate::plan::Plan;
 
-/// The longest round trip for which the grace is enough, in microseconds.
+/// The longest round trip for which the grace of 250 ms is enough, in microseconds.
 const ROUND_TRIP_MAX: u64 = 35_000;
 
 /// The time in which a holder writes its keys back after a fault has ended, in microseconds.
@@ -198,11 +199,10 @@ impl Net {
         if is_current && !loss.waits.contains_key(key) {
             let was_in_use = loss.checks.get(key).is_some_and(|used| at < used + ttl);
             let is_old = server.uptime_secs(at) >= Some(SHORT_PAUSE_MAX.as_secs());
-            let required = if server.is_promoted() && was_in_use || loss.has_returned {
-                pause
-            } else {
-                micros(GRACE) * u64::from(server.is_promoted() || !is_old)
-            };
+            let has_grace = server.is_promoted() || !is_old || loss.checks.contains_key(key);
+            let has_pause = server.is_promoted() && was_in_use || loss.has_returned;
+            let grace = micros(self.plan.graces[node]) * u64::from(has_grace);
+            let required = grace.max(pause * u64::from(has_pause));
             let wait = Wait {
                 detected_at: at,
                 required,
@@ -233,6 +233,8 @@ impl Net {
             if loss.is_hidden && !has_ping {
                 away_until = away_until.max(*loss.noticed_at.get(&client).unwrap_or(&at));
             }
+            // A fault can also delay the next connection attempt.
+            away_until += micros(self.plan.reconnect_delay());
             let is_away = away_until + micros(GRACE) > wait.detected_at + wait.required
                 && away_until + WRITE_BACK_MAX > at;
             let is_too_slow = wait.required == micros(GRACE)

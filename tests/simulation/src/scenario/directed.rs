@@ -86,6 +86,7 @@ impl Scenario {
                 },
                 // The script decides when clients start, and when servers lose data.
                 late_clients: 1000,
+                slow_reconnects: case.slow_reconnects(),
                 data_losses: (1, 1),
                 replacements: (0, u64::from(case.has_proxy())),
                 strict_clients: u64::from(case == PauseCase::StrictNewcomer) << PauseCase::NEWCOMER,

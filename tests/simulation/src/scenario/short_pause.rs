@@ -1,7 +1,7 @@
 //! Scenarios for the restart guard's rule for one or two nodes. Any node can lose its data and its restart marker.
 
 use crate::rng::Rng;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, SlowReconnect};
 
 impl Scenario {
     /// Adds new servers, late clients and lossy failovers to some seeds. Turns the guard off in some seeds without
@@ -101,6 +101,23 @@ impl Scenario {
             hold_ms: (0, 25_000),
             trouble_percent: (2, 40),
             ..Scenario::default_proxies()
+        }
+    }
+
+    /// Adds a cause of slow reconnects, so that every server needs the longer grace.
+    #[must_use]
+    pub fn remote(self) -> Self {
+        Scenario {
+            slow_reconnects: SlowReconnect::ALL,
+            ..self
+        }
+    }
+
+    /// Clients with an explicit node timeout meet the longer grace of new and restarted servers.
+    pub fn remote_timeouts() -> Self {
+        Scenario {
+            default_timeouts: 0,
+            ..Scenario::default_losses().remote()
         }
     }
 

@@ -258,6 +258,16 @@ impl Scenario {
                 Scenario::default_short_losses(),
             ),
             ("sockets-default-long-ttls", Scenario::default_long_ttls()),
+            ("sockets-remote-losses", Scenario::default_losses().remote()),
+            (
+                "sockets-remote-short-losses",
+                Scenario::default_short_losses().remote(),
+            ),
+            (
+                "sockets-remote-long-ttls",
+                Scenario::default_long_ttls().remote(),
+            ),
+            ("sockets-remote-timeouts", Scenario::remote_timeouts()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([

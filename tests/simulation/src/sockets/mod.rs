@@ -46,6 +46,9 @@ const SERVER_PORT: u16 = 6379;
 /// The number of addresses under which a server can be reached, in runs without Sentinel.
 const ADDRESSES_PER_SERVER: u16 = 4;
 
+/// The random stream that starts with the profile of each server.
+const PROFILE_STREAM: u64 = 40;
+
 /// The time within which clients must use the permissions that an operator has granted.
 pub(crate) const ACL_RECOVERY: Duration = Duration::from_secs(10);
 
@@ -102,7 +105,7 @@ impl Sockets {
         let Some(scenario) = plan.scenario.sockets else {
             return Sockets::default();
         };
-        let rng = &mut Rng::stream(seed, 40);
+        let rng = &mut Rng::stream(seed, PROFILE_STREAM);
         let mut sockets = Sockets {
             scenario,
             ..Sockets::default()
@@ -194,6 +197,16 @@ impl Net {
             }
         }
     }
+}
+
+/// Returns for each server whether `CLIENT INFO` shows its clients that no proxy is in between.
+pub(crate) fn direct_servers(plan: &Plan, seed: u64) -> Vec<bool> {
+    let rng = &mut Rng::stream(seed, PROFILE_STREAM);
+    let is_direct = |_| {
+        (plan.scenario.sockets)
+            .is_none_or(|scenario| Profile::draw(rng, plan, &scenario).is_direct())
+    };
+    (0..plan.servers()).map(is_direct).collect()
 }
 
 /// Returns the address of `port` on the machine of `node`.

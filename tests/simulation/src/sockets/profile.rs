@@ -2,7 +2,7 @@
 
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::scenario::SocketScenario;
+use crate::scenario::{SlowReconnect, SocketScenario};
 use crate::sockets::resp::Reply;
 
 /// The server versions, which differ in the commands that the engine can use instead of scripts.
@@ -45,9 +45,16 @@ impl Profile {
             denies_client: rng.chance(scenario.denies_client),
             denies_scripts: scenario.denies_scripts,
             hides_run_id: rng.chance(scenario.hides_run_id) || plan.nameless,
-            is_proxied: rng.chance(scenario.proxied) || plan.scenario.has_proxies(),
+            is_proxied: rng.chance(scenario.proxied)
+                || plan.scenario.has_proxies()
+                || plan.slow_reconnect == Some(SlowReconnect::RetryingProxy),
             restricts_subscribers: rng.chance(scenario.restricts_subscribers),
         }
+    }
+
+    /// Returns true if a client can see that no proxy is in between.
+    pub(super) fn is_direct(&self) -> bool {
+        !self.is_proxied && !self.denies_client
     }
 
     /// Returns the server name and the version for `HELLO` and `INFO`.

@@ -5,6 +5,7 @@
 //! * A connection may be reset, or may silently stop delivering until the client notices.
 //! * After a reset, the server may still receive a prefix of the bytes in flight, up to half a TTL later. The prefix
 //!   may end inside a command, and may arrive after the commands of the client's next connection.
+//! * An attempt to connect to a server that is down is refused, dropped, or repeated by a proxy.
 //!
 //! Connections to sentinels are only delayed and split, because the failover guarantee assumes reachable sentinels.
 
@@ -20,7 +21,11 @@ use crate::judge::response_times::Response;
 use crate::net::calendar::Event;
 use crate::net::server::Health;
 use crate::net::{Net, micros};
+use crate::scenario::SlowReconnect;
 use crate::sockets::{SocketEvent, node_at, sentinel};
+
+/// How many times a proxy repeats a refused attempt. This is HAProxy's default.
+const PROXY_RETRIES: u8 = 3;
 
 /// The direction in which a packet travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +35,8 @@ pub(crate) enum Direction {
 }
 
 enum Packet {
-    /// The client opens the connection.
-    Connect,
+    /// The client opens the connection. The number counts the earlier attempts.
+    Connect(u8),
     /// The server accepts the connection.
     Accept,
     /// No process listens on the address.
@@ -149,7 +154,11 @@ impl Net {
     /// Starts to connect `client` to `remote`. Returns the id of the socket.
     pub(super) fn open_socket(&mut self, now: u64, client: usize, remote: SocketAddr) -> usize {
         let id = self.sockets.sockets.len();
-        let machine = Ipv4Addr::new(192, 0, 2, 100 + u8::try_from(client).expect("few clients"));
+        let host = 100 + u8::try_from(client).expect("few clients");
+        let machine = match self.plan.slow_reconnect {
+            Some(SlowReconnect::DroppedAttempts) => Ipv4Addr::new(192, 0, 2, host),
+            _ => Ipv4Addr::new(127, 0, 0, host),
+        };
         let port = 10_000 + u16::try_from(id % 50_000).expect("below 50,000");
         self.sockets.sockets.push(Socket {
             client,
@@ -168,7 +177,7 @@ impl Net {
         let numbers = [client as u64, id as u64];
         self.trace
             .note(now, "dial", &numbers, || remote.to_string());
-        self.send_packet(now, id, Direction::ToServer, Packet::Connect, 0);
+        self.send_packet(now, id, Direction::ToServer, Packet::Connect(0), 0);
         id
     }
 
@@ -317,16 +326,7 @@ impl Net {
             && let Some(next) = self.sockets.sockets[id].next_due(at, Direction::ToServer)
         {
             match next.packet {
-                Packet::Connect => {
-                    let Socket { remote, route, .. } = self.sockets.sockets[id];
-                    let is_rejected =
-                        self.wires[route].rejected_until > at && !sentinel::is_sentinel(remote);
-                    let reply = match !is_rejected && self.accept(id, remote) {
-                        true => Packet::Accept,
-                        false => Packet::Refuse,
-                    };
-                    self.send_packet(at, id, Direction::ToClient, reply, 0);
-                }
+                Packet::Connect(attempt) => self.connect_socket(at, id, attempt),
                 Packet::Data(bytes) => {
                     self.receive(at, id, &bytes, next.sent);
                     self.record_response(at, id, next.sent);
@@ -339,6 +339,45 @@ impl Net {
                 }
                 Packet::Accept | Packet::Refuse => unreachable!("only servers send these"),
             }
+        }
+    }
+
+    /// Accepts or refuses a connection, or repeats the attempt later. Bytes that follow the attempt wait for it.
+    fn connect_socket(&mut self, at: u64, id: usize, attempt: u8) {
+        let Socket { remote, route, .. } = self.sockets.sockets[id];
+        let is_rejected = self.wires[route].rejected_until > at && !sentinel::is_sentinel(remote);
+        let is_accepted = !is_rejected && self.accept(id, remote);
+        let (reply, repeats) = match self.plan.slow_reconnect {
+            Some(SlowReconnect::DroppedAttempts) if !is_accepted => {
+                (None, !self.sockets.sockets[id].is_abandoned())
+            }
+            Some(SlowReconnect::RetryingProxy) if !is_accepted && attempt == PROXY_RETRIES => {
+                (Some(Packet::Close), false)
+            }
+            Some(SlowReconnect::RetryingProxy) => {
+                ((attempt == 0).then_some(Packet::Accept), !is_accepted)
+            }
+            _ if is_accepted => (Some(Packet::Accept), false),
+            _ => (Some(Packet::Refuse), false),
+        };
+        if let Some(reply) = reply {
+            self.send_packet(at, id, Direction::ToClient, reply, 0);
+        }
+        if repeats {
+            self.counts.add(Count::DelayedAttempt);
+            let (packet, due) = (
+                Packet::Connect(attempt.saturating_add(1)),
+                at + micros(SlowReconnect::DELAY),
+            );
+            self.sockets.sockets[id].to_server.push_front(InFlight {
+                packet,
+                sent: at,
+                due,
+            });
+            self.calendar.enter(
+                due,
+                Event::Socket(SocketEvent::Deliver(id, Direction::ToServer)),
+            );
         }
     }
 
@@ -378,7 +417,7 @@ impl Net {
                     socket.received.push_back(bytes);
                 }
                 Packet::Close => socket.state = State::EndOfStream,
-                Packet::Connect => unreachable!("only clients send this"),
+                Packet::Connect(_) => unreachable!("only clients send this"),
             }
             socket.wake_reader();
         }
