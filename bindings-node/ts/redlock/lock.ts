@@ -83,6 +83,7 @@ export class Lock {
     this.attempts = attempts as ExecutionResult['attempts']
     this.attemptsRemaining = isVersion5 ? undefined : (rest[2] as number | undefined)
     this.#lease = session.leaseOf(this.#names, this.#value)
+    this.#lease?.addUser(this)
   }
 
   /** The `Redlock` that this lock belongs to. */
@@ -101,7 +102,10 @@ export class Lock {
    * @throws {InvalidArgumentError} if the lock was acquired by another process
    */
   get guard(): Guard {
-    if (this.#lease !== undefined) return this.#lease.guard
+    if (this.#lease !== undefined) {
+      this.#lease.addUser(this.#lease.guard)
+      return this.#lease.guard
+    }
     const message =
       'a lock that was restored with new Lock() has no guard. ' +
       'To pass a guard to another process, use detach() and adopt()'
@@ -138,6 +142,7 @@ export class Lock {
 
   /** @internal Binds a newly acquired lock to its lease. */
   heldBy(lease: Lease): this {
+    if (this.#lease !== lease) lease.addUser(this)
     this.#lease = lease
     return this
   }

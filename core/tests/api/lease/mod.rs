@@ -5,6 +5,7 @@ mod limits;
 mod local_handover;
 mod reenter;
 mod running_work;
+mod touch;
 
 /// Shortens a lease that is not renewed, so that it expires soon. Until this call, the test can rely on the lock.
 pub(crate) fn expire_soon(guard: &quorlock::blocking::Guard) {

@@ -215,6 +215,7 @@ async fn locks_work_with_only_set_and_delifeq_on_valkey_9() {
         ttl: quorlock::testing::types::Ttl::from_millis(90_000).expect("in bounds"),
         holder_ttl: quorlock::testing::types::Ttl::from_millis(90_000).expect("in bounds"),
         needs_script: false,
+        is_touch: false,
         records: None,
         sequence: 1,
         is_exact: false,

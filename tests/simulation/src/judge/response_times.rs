@@ -37,7 +37,7 @@ impl Responses {
     /// Records a command that a server has run.
     pub(crate) fn see(&mut self, command: &Command) {
         if let Command::Extend { leases, .. } = command {
-            for lease in leases {
+            for lease in leases.iter().filter(|lease| !lease.is_touch) {
                 let ttl = lease.holder_ttl.as_duration();
                 self.ttls.insert(lease.token.clone(), ttl);
             }

@@ -224,7 +224,7 @@ impl Net {
         if !wait.is_over || at + 1000 < wait.detected_at + wait.required * 98 / 100 {
             return;
         }
-        // In the longest pause, a ping reveals the loss to the real node.
+        // In the longest pause, a touch reveals the loss to the real node.
         let has_ping =
             self.plan.scenario.sockets.is_some() && wait.required == micros(SHORT_PAUSE_MAX);
         for wire in self.wires.iter().filter(|wire| wire.node == node) {

@@ -4,5 +4,6 @@ pub(crate) mod cache;
 mod copies;
 mod hidden_limit;
 mod lfu;
+mod long_leases;
 mod policies;
 mod remedies;

@@ -84,7 +84,8 @@ fn check_held_lock(kind: ServerKind, policy: &str) {
 
     let control = blocking(&[format!("{}?allow_eviction", server.url())]);
     let duplicate = control.mutex("a").acquire(within(20_000)).expect("allowed");
-    assert!(held.is_held() && duplicate.is_held(), "{kind:?} {policy}");
+    assert!(duplicate.is_held(), "{kind:?} {policy}");
+    eventually(LONG, "the holder detects the eviction", || !held.is_held());
 }
 
 #[test]

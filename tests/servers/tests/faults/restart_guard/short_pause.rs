@@ -184,7 +184,7 @@ fn holder_with_a_long_ttl_keeps_its_lock_after_a_pause_of_ten_seconds() {
     held.release().expect("held");
 }
 
-/// The holder's old connection stays open but carries nothing, so only its ping reveals the loss.
+/// The holder's old connection stays open but carries nothing, so only its touch reveals the loss.
 #[test]
 #[ignore = "long: tight time limit"]
 fn holder_with_a_long_ttl_detects_a_dead_connection_within_the_pause() {
