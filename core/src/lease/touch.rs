@@ -143,7 +143,8 @@ impl Lease {
             // A concurrent renewal has newer replies, and may have restored keys.
             && state.renewing.is_none()
             && state.renewal_sequence == sequence;
-        if is_certain {
+        // A touch would hide that injected bug, unless the key expires within 3 s after the pause.
+        if is_certain && !nodes.env.bugs.has(InjectedBug::WriteBackNotChecked) {
             state.renewal_failures = outcomes.to_vec();
             let loss = (state.break_notice.as_ref()).map_or(Loss::Majority, |_| Loss::Broken);
             self.lose(&mut state, loss);
