@@ -67,22 +67,22 @@ fn no_call_fails_during_the_grace_and_a_flush_starts_none() {
             let name = move |name: &str| format!("{name}{index}");
             scope.spawn(move || {
                 client
-                    .mutex(&name("a"))
+                    .mutex(name("a"))
                     .try_acquire(())
                     .expect("a")
                     .expect("free")
             });
-            scope.spawn(move || client.mutex(&name("b")).acquire(within(0)).expect("b"));
+            scope.spawn(move || client.mutex(name("b")).acquire(within(0)).expect("b"));
             scope.spawn(move || {
                 client
-                    .semaphore(&name("c"), 2)
+                    .semaphore(name("c"), 2)
                     .acquire(within(1))
                     .expect("c")
             });
-            scope.spawn(move || client.once(&name("d"), HOUR).begin(within(0)).expect("d"));
+            scope.spawn(move || client.once(name("d"), HOUR).begin(within(0)).expect("d"));
             scope.spawn(move || {
                 let ticket = client
-                    .mutex(&name("e"))
+                    .mutex(name("e"))
                     .publish(PublishOptions::new(), Ok::<_, Error>);
                 ticket.expect("sent").expect("free")
             });
