@@ -6,7 +6,7 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use tokio::time::Instant;
 
@@ -38,31 +38,58 @@ impl Witness {
 /// Hashes of the runs that this process has seen vote. A marker that is missing on such a run was flushed, so a test
 /// suite that creates a client for each test waits for no grace.
 ///
-/// It takes no lock, so it survives a fork. A run that another one has overwritten only waits for the grace again.
+/// It takes no lock, so it survives a fork. It has the latest 64 runs, and an older run only waits for the grace again.
 #[derive(Debug)]
-pub struct VotingRuns([AtomicU64; 64]);
+pub struct VotingRuns {
+    hashes: [AtomicU64; 64],
+    /// The number of runs that were inserted.
+    count: AtomicUsize,
+}
 
 impl VotingRuns {
+    const fn new() -> Self {
+        VotingRuns {
+            hashes: [const { AtomicU64::new(0) }; 64],
+            count: AtomicUsize::new(0),
+        }
+    }
+
     /// Returns the runs of this process.
     pub fn of_process() -> &'static VotingRuns {
-        static RUNS: VotingRuns = VotingRuns([const { AtomicU64::new(0) }; 64]);
+        static RUNS: VotingRuns = VotingRuns::new();
         &RUNS
     }
 
     /// Records that `run` votes.
     pub fn insert(&self, run: &str) {
-        let (slot, hash) = self.slot(run);
-        slot.store(hash, Ordering::Relaxed);
+        if !self.contains(run) {
+            let oldest = self.count.fetch_add(1, Ordering::Relaxed) % self.hashes.len();
+            self.hashes[oldest].store(hash_of(run), Ordering::Relaxed);
+        }
     }
 
     /// Returns true if `run` has voted.
     pub fn contains(&self, run: &str) -> bool {
-        let (slot, hash) = self.slot(run);
-        slot.load(Ordering::Relaxed) == hash
+        let hash = hash_of(run);
+        (self.hashes.iter()).any(|known| known.load(Ordering::Relaxed) == hash)
     }
+}
 
-    fn slot(&self, run: &str) -> (&AtomicU64, u64) {
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(run);
-        (&self.0[hash as usize % self.0.len()], hash)
+fn hash_of(run: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(run)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_run_is_forgotten() {
+        let runs = VotingRuns::new();
+        for run in (0..=64).flat_map(|run| [run, run]) {
+            runs.insert(&run.to_string());
+        }
+        assert!(!runs.contains("0"));
+        assert!((1..=64).all(|run| runs.contains(&run.to_string())));
     }
 }
