@@ -534,6 +534,7 @@ const REDIS_FILES: &[&str] = &[
     "transport::tls",
     "transport::hosted",
     "transport",
+    "shared_credentials",
     "auth",
     "reply_limits",
     "connection",
