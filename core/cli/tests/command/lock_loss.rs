@@ -97,7 +97,7 @@ fn termination_in_an_outage_names_the_error_of_each_server() {
     command.arg("echo ready; exec sleep 60");
     let running = Running::spawn(command);
     assert_eq!(running.line(), "ready");
-    let address = format!("; 127.0.0.1:{} ", servers[0].port());
+    let address = format!("; redis://127.0.0.1:{} unreachable", servers[0].port());
     servers[0].kill();
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
