@@ -12,8 +12,9 @@ use crate::protocol::{Capabilities, Encoded, FREQUENCY_PROBE, RespValue, ServerI
 /// The shortest time between probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a change of the policy or the ACL, holders need this long to notice it and to renew their locks.
-const TRANSITION: Duration = Duration::from_secs(5);
+/// After a change of the policy or the ACL, a holder notices it with one renewal or touch, and raises its keys' frequency
+/// with the next. This covers both.
+const TRANSITION: Duration = Duration::from_secs(10);
 
 /// What one connection knows about the frequency of lock keys.
 #[derive(Default)]

@@ -195,6 +195,18 @@ fn denied_restore_rejects_locks_only_while_the_server_evicts() {
 }
 
 #[test]
+fn touch_raises_the_frequency_of_a_lock_that_is_older_than_the_policy() {
+    let server = cache::start(ServerKind::Valkey, "volatile-lru");
+    let client = blocking(&[server.url()]);
+    let long = AcquireOptions::new().ttl(Duration::from_secs(3600));
+    let _held = client.mutex("a").acquire(long).expect("free");
+    configure(&server, "maxmemory-policy", "volatile-lfu");
+    eventually(LONG, "a touch raises the frequency", || {
+        frequency(&server, "a") == Some(255)
+    });
+}
+
+#[test]
 fn frequency_is_raised_only_while_the_policy_is_lfu() {
     let server = cache::start(ServerKind::Valkey, "volatile-lru");
     let client = short_lived(&[server.url()], 3_000);
