@@ -44,7 +44,7 @@ def install_entry_point(directory: Path) -> None:
     """Writes the metadata that pip would write for the entry point in pyproject.toml."""
     project = (BINDING / "pyproject.toml").read_text()
     ((name, module),) = re.findall(r'^\[project.entry-points.pytest11\]\n(\w+) = "(.+)"', project, re.M)
-    assert f'python-packages = ["{module}"]' in project
+    assert re.search(rf'^python-packages = .*"{module}"', project, re.M)
     metadata = directory / "quorlock-0.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: quorlock\nVersion: 0\n")
