@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import pkgutil
 import sys
 import textwrap
 from collections.abc import Callable
@@ -170,3 +171,16 @@ def test_check_evaluates_nothing_of_the_application(
     monkeypatch.setitem(sys.modules, "schedule", own)
     module = {"lock": client.locked("a"), "lazy": Lazy(), "using": lambda _: logged}
     exec("@lock\n@using(lazy)\ndef job(): ...", module)
+
+
+@pytest.mark.parametrize("base", ["fastapi.FastAPI", "flask.Flask", "flask.Blueprint"])
+def test_application_can_lock_a_function_before_it_is_initialized(base: str, client: Client) -> None:
+    class Application(pkgutil.resolve_name(base)):  # type: ignore[misc]
+        def __init__(self) -> None:
+            @client.locked("migrate")
+            def migrate() -> bool:
+                return self is not None and client.mutex("migrate").locked()
+
+            assert migrate()
+
+    Application()
