@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import multiprocessing
 import threading
 from concurrent.futures import (
@@ -177,3 +178,25 @@ def test_locked_function_keeps_its_lock_if_the_caller_drops_the_map(client: Clie
         may_end.set()
     assert guard is None
     client.mutex("bill").acquire(wait=5).release()
+
+
+async def charge_later(number: int) -> None:
+    pytest.fail("nothing awaits this")
+
+
+def charge_lazily(number: int) -> Any:
+    yield pytest.fail("nothing reads this")
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("call", [charge_later, charge_lazily, lambda number: charge_lazily(number)])
+def test_map_whose_calls_run_no_work_fails_the_job(call: Any, client: Client) -> None:
+    def work(_: object) -> Any:
+        with ThreadPoolExecutor(1) as pool:
+            return pool.map(call, [1, 2])
+
+    job = client.once("batch", 60)
+    with pytest.raises(InvalidArgumentError, match="has not run"):
+        client.handle(job.publish(lambda ticket: ticket.encode()) or "", work)
+    assert not job.is_done()
+    gc.collect()

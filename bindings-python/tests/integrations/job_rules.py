@@ -263,6 +263,21 @@ def _python_rows() -> Iterator[dict[str, Any]]:
             complete,
         ],
     }
+    for when_held in ("skip", "fail"):
+        yield {
+            "case": f"a retry that has lost its key is requeued with when_held={when_held}",
+            "queues": ["celery"],
+            "worker": {"key": "account", "when_held": when_held},
+            "steps": [
+                {"publish": "none", "attempts": 2, "then": "queued"},
+                fail,
+                {"expire": "account"},
+                {"hold": "account"},
+                {"deliver": "succeed", "runs": False, "then": "requeued"},
+                {"release": "account"},
+                {"deliver": "succeed", "runs": True, "then": "completed"},
+            ],
+        }
     for label, key in [("no key", {}), ("a key", {"key": "account"})]:
         yield {
             "case": f"a waiting job with {label} takes the lock when it passes to a queued copy",

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import itertools
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
@@ -669,3 +670,12 @@ def test_an_eager_retry_that_celery_does_not_run_releases_its_locks(
         EAGER_CALLS[how](task, client)
     assert [name for name in ("key", "ticket") if client.mutex(name).locked()] == []
     assert not client.once("ticket", 60).is_done()
+
+
+def test_a_returned_map_becomes_a_result_that_celery_can_store(client: Client) -> None:
+    def work() -> Any:
+        with ThreadPoolExecutor(1) as pool:
+            return pool.map(str, [1, 2])
+
+    task = new_app().task(work, base=locked_task(client, key="a"), shared=False)
+    assert task.apply().get() == ["1", "2"]
