@@ -32,7 +32,14 @@ _LONG_FORM = re.compile(
 )
 
 #: The prefixes of the slowest files' names. They start first, so that none of them finishes alone.
-SLOW = ("scenarios", "tests/servers/faults", "test_demo", "integrations/test_job_", "test_setup")
+SLOW = (
+    "scenarios",
+    "tests/servers/faults",
+    "test_demo",
+    "integrations/test_job_",
+    "test_vanished_lock",
+    "test_setup",
+)
 
 
 def _unless_varied(command: list[str], sources: Iterable[Path]) -> list[str] | None:
