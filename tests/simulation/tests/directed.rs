@@ -142,6 +142,19 @@ fn rollback_may_leave_a_key_on_a_minority_after_a_takeover() {
     );
 }
 
+/// The clients retry a change of their node list more often than they poll a node that is in its grace.
+#[test]
+fn repeated_changes_of_the_node_list_do_not_prolong_a_grace() {
+    let seed = 1_799_510_674_005_885;
+    let outcome = run(&Order {
+        seed,
+        scenario: Scenario::of_seed(seed),
+        bug: None,
+        verbose: false,
+    });
+    assert_eq!(outcome.violation, None);
+}
+
 #[test]
 fn no_other_key_of_a_publisher_may_remain_after_its_job() {
     accepted(Script::LeftKey(LeftKey::AfterTakeover));
