@@ -142,10 +142,7 @@ fn rollback_may_leave_a_key_on_a_minority_after_a_takeover() {
     );
 }
 
-/// The clients retry a change of their node list more often than they poll a node that is in its grace.
-#[test]
-fn repeated_changes_of_the_node_list_do_not_prolong_a_grace() {
-    let seed = 1_799_510_674_005_885;
+fn assert_passes(seed: u64) {
     let outcome = run(&Order {
         seed,
         scenario: Scenario::of_seed(seed),
@@ -153,6 +150,17 @@ fn repeated_changes_of_the_node_list_do_not_prolong_a_grace() {
         verbose: false,
     });
     assert_eq!(outcome.violation, None);
+}
+
+/// The clients retry a change of their node list more often than they poll a node that is in its grace.
+#[test]
+fn repeated_changes_of_the_node_list_do_not_prolong_a_grace() {
+    assert_passes(1_799_510_674_005_885);
+}
+
+#[test]
+fn call_to_a_server_that_hangs_in_its_grace_ends_with_the_connection() {
+    assert_passes(1_799_510_674_018_629);
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn no_oracle_reports_a_violation_in_the_engine() {
             || name.starts_with("full-")
             || name.ends_with("fatal-jobs")
             || name == "kept-backlog"
-            || name == "short-losses"
+            || ["short-losses", "remote-losses"].contains(&name)
             || ["forgotten-payments", "freed-tickets", "ordered-backlog"].contains(&name)
         {
             counts.merge(&run_clean(
