@@ -37,7 +37,7 @@ fn long_leases_of_every_type_outlast_older_pages() {
         .map(|guard| guard.expect("free"));
         let keys = server.command(&["KEYS", "*held*"]);
         let mut keys: Vec<_> = keys.items().iter().filter_map(Reply::text).collect();
-        // A ticket's marks and note have other TTLs, and are no part of a lease.
+        // A ticket's marks and note have other TTLs, and are not part of a lease.
         keys.retain(|key| (60_000..TTL_MS + 2_000).contains(&number(&server, &["PTTL", key])));
         assert_eq!(keys.len(), 11, "{keys:?}");
 
