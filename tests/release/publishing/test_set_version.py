@@ -107,8 +107,8 @@ def test_invalid_input_changes_nothing(copy: Path) -> None:
 
 def test_numbers_of_earlier_builds_are_rejected(copy: Path) -> None:
     """The changelog does not list these versions."""
-    for arguments in ("0.1.0", "1.10.0", "2.0.0", "2.0.1", "2.0.0-rc.1", "2.0.0 --unreleased"):
+    for arguments in ("0.1.0", "1.10.0", "2.0.0", "2.1.0", "2.1.1", "2.1.0-rc.1", "2.1.0 --unreleased"):
         assert set_version(copy, *arguments.split()) != 0, arguments
     assert git(copy, "diff", "--name-only") == []
-    for version in ("2.1.0-rc.1", "2.1.0", "10.0.0"):
+    for version in ("2.2.0-rc.1", "2.2.0", "10.0.0"):
         assert set_version(copy, version, "--unreleased") == 0, version
