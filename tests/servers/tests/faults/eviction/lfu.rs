@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use quorlock::{AcquireOptions, blocking};
+use quorlock::{AcquireOptions, Error, PublishOptions, blocking};
 use quorlock_test_support::{Cluster, Reply, Server, ServerKind, ServerOptions, eventually};
 
 use super::cache::{self, assert_explains, configure};
@@ -26,6 +26,16 @@ fn frequency(server: &Server, key: &str) -> Option<i64> {
     server.command(&["OBJECT", "FREQ", key]).int()
 }
 
+/// Waits until a key matches `pattern`, and returns that key.
+fn find_key(server: &Server, pattern: &str) -> String {
+    let find = || {
+        let keys = server.command(&["KEYS", pattern]);
+        keys.items().iter().find_map(Reply::text)
+    };
+    eventually(LONG, pattern, || find().is_some());
+    find().expect("still stored")
+}
+
 /// Sets the frequency of a string key to zero, as hours of decay would.
 fn decay(server: &Server, key: &str) {
     const DECAY: &str = "return redis.call('RESTORE', KEYS[1], redis.call('PTTL', KEYS[1]), \
@@ -44,7 +54,7 @@ fn add_popular_pages(server: &Server, count: u32) {
     }
 }
 
-/// Asserts that exactly the keys that record a holder have the highest frequency, and that they still expire.
+/// Asserts that exactly the keys that record a holder or its ticket have the highest frequency, and that they still expire.
 #[track_caller]
 fn assert_protected(server: &Server, step: &str) {
     let keys = server.command(&["KEYS", "*"]);
@@ -52,6 +62,7 @@ fn assert_protected(server: &Server, step: &str) {
     for key in keys.items().iter().filter_map(Reply::text) {
         let last = key.rsplit(':').next().unwrap_or_default();
         let has_holder = !key.starts_with("quorlock:")
+            || key.contains(":ticket:")
             || ["seat", "readers", "operations", "worker", "0", "1"].contains(&last);
         let is_highest = frequency(server, &key) == Some(255);
         assert_eq!(is_highest, has_holder, "{:?} {step}: {key}", server.kind());
@@ -83,6 +94,52 @@ async fn every_lock_type_has_the_highest_frequency_as_a_ticket_and_after_adoptio
     }
 }
 
+#[tokio::test]
+async fn retry_has_a_note_and_a_backoff_mark_with_the_highest_frequency() {
+    for kind in ServerKind::tested() {
+        let server = start(kind);
+        let client = client(&[server.url()]);
+        let ticket = full_server::publish(&client, "once", || ()).await;
+        let guard = client.adopt(&ticket.expect("free")).await.expect("adopted");
+        // Leave the retry's note as the only match.
+        let first_note = find_key(&server, "*:ticket:*");
+        assert_eq!(server.command(&["DEL", &first_note]).int(), Some(1));
+        let options = PublishOptions::new().retry(true);
+        let options = options.delay(Duration::from_secs(600));
+        let retry = guard.publish(options, async |ticket| Ok::<_, Error>(ticket));
+        let retry = retry.await.expect("sent");
+        for pattern in ["*:ticket:*", "*:backoff"] {
+            let key = find_key(&server, pattern);
+            assert_eq!(frequency(&server, &key), Some(255), "{kind:?} {key}");
+            assert!(server.command(&["PTTL", &key]).int() > Some(0), "{key}");
+        }
+
+        // Completion marks would displace the cache's own keys.
+        let guard = client.adopt(&retry).await.expect("adopted");
+        guard.complete().await.expect("completed");
+        assert!(frequency(&server, &find_key(&server, "*:spent:once")) < Some(255));
+    }
+}
+
+#[tokio::test]
+async fn rollback_of_an_adoption_gives_the_note_the_highest_frequency() {
+    for name in ["once", "mutex"] {
+        let servers = [(); 3].map(|()| start(ServerKind::Valkey));
+        let client = client(&servers.each_ref().map(Server::url));
+        let ticket = full_server::publish(&client, name, || ()).await;
+        let notes = servers.each_ref().map(|one| find_key(one, "*:ticket:*"));
+        decay(&servers[0], &notes[0]);
+        for server in &servers[1..] {
+            server.expect_ok(&["SET", name, "foreign", "PX", "60000"]);
+        }
+        let adopted = client.adopt(&ticket.expect("free")).await;
+        assert!(adopted.is_err(), "{name}");
+        eventually(LONG, "the rollback raises the frequency", || {
+            frequency(&servers[0], &notes[0]) == Some(255)
+        });
+    }
+}
+
 #[test]
 fn mode_changes_queue_grants_and_renewals_give_the_highest_frequency() {
     for kind in ServerKind::tested() {
@@ -94,6 +151,10 @@ fn mode_changes_queue_grants_and_renewals_give_the_highest_frequency() {
         shared.upgrade(within(30_000)).expect("no reader");
         assert_protected(&server, "upgrade");
         shared.downgrade().expect("held");
+        // A downgrade does not wait for the server.
+        eventually(LONG, "the writer's key is deleted", || {
+            value(&server, "quorlock:{shared}:seat").is_none()
+        });
         assert_protected(&server, "downgrade");
 
         let first = one.mutex("a").acquire(()).expect("free");
