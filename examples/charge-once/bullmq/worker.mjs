@@ -11,7 +11,8 @@ import { onShutdown } from './shutdown.mjs'
 await checkSchema()
 const client = new Client(REDIS_URL)
 const options = { connection: { url: BROKER_URL }, concurrency: 10 }
-const worker = new Worker('payments', lockedProcessor(client, charge), options)
+const processor = lockedProcessor(client, charge, { whenUnlocked: 'fail' })
+const worker = new Worker('payments', processor, options)
   .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
   .on('error', logError)
   .once('ready', () => console.log('the worker has started'))

@@ -28,7 +28,7 @@ signals.worker_init.connect(lambda **_: database.check_schema(), weak=False)
 
 
 @app.task(
-    base=locked_task(client),
+    base=locked_task(client, unlocked="fail"),
     autoretry_for=(Exception,),
     dont_autoretry_for=(database.UnknownResultError,),
     max_retries=20,
