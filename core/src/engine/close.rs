@@ -26,21 +26,26 @@ impl Engine {
     /// Closes the client within `limit`, and returns true if everything has finished by then.
     ///
     /// Running jobs get the first half of `limit` to finish (see `lease/closing.rs`). That leaves the second half for a
-    /// job that checks its guard between steps to finish its current step.
+    /// job that checks its guard between steps to finish its current step. A job that starts during the first half also
+    /// gets the second.
     pub(crate) async fn close(self: &Arc<Self>, limit: Duration, closer: Closer) -> bool {
         self.context.begin_closing();
         let wait = match closer {
             Closer::InsideWork => Duration::ZERO,
             Closer::OutsideWork | Closer::Exit => limit,
         };
-        if closer == Closer::Exit || limit.is_zero() || self.context.running_jobs().is_empty() {
+        let is_idle = !self.context.runs_unlocked_job() && self.context.running_jobs().is_empty();
+        if closer == Closer::Exit || limit.is_zero() || is_idle {
             return self.close_now(wait, closer != Closer::Exit).await;
         }
         let (engine, (sender, result)) = (Arc::clone(self), oneshot::channel());
         // A separate task finishes closing even if the caller stops waiting.
         self.env.spawner.spawn(Box::pin(async move {
             let started = Instant::now();
-            drop(timeout(limit / 2, engine.context.wait_for_jobs()).await);
+            let context = &engine.context;
+            if timeout(limit / 2, context.wait_for_jobs()).await.is_err() {
+                drop(timeout(limit / 2, context.wait_for_admitted_jobs()).await);
+            }
             let time_left = limit.saturating_sub(started.elapsed());
             let _ = sender.send(engine.close_now(time_left, true).await);
         }));
@@ -62,12 +67,13 @@ impl Engine {
             leases.partition(|lease| keeps_running_work && lease.has_running_work());
         running.iter().for_each(|lease| lease.interrupt());
         idle.iter().for_each(Lease::close);
-        if running.is_empty() {
+        if running.is_empty() && !(keeps_running_work && self.context.runs_unlocked_job()) {
             return self.finish_closing(limit).await;
         }
         let (engine, (sender, result)) = (Arc::clone(self), oneshot::channel());
         self.env.spawner.spawn(Box::pin(async move {
             join_all(running.iter().map(Lease::close_after_work)).await;
+            engine.context.wait_for_unlocked_jobs().await;
             let limit = limit.max(DEFAULT_CLOSE_TIMEOUT);
             // The caller may have stopped waiting.
             let _ = sender.send(engine.finish_closing(limit).await);

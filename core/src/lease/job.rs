@@ -41,6 +41,8 @@ pub(crate) struct Job {
     awaits_record: AtomicBool,
     /// See [`Job::set_keyed`].
     is_keyed: AtomicBool,
+    /// See [`Job::set_returned`].
+    has_returned: AtomicBool,
     /// See [`Job::is_recordable`].
     is_recordable: bool,
     is_once: bool,
@@ -61,6 +63,8 @@ struct Outcome {
     is_record_confirmed: bool,
     /// See [`Job::keep_finished_work`].
     keeps_finished_work: bool,
+    /// See [`Job::reject_duplicate`].
+    rejects_duplicate: bool,
     /// See [`Job::skip_final_renewal`].
     skips_final_renewal: bool,
     /// See [`Job::accept_late_loss`].
@@ -97,6 +101,16 @@ impl Job {
     /// Returns true if the holder runs a job, which its queue or schedule repeats after an interruption.
     pub(super) fn exists(&self) -> bool {
         self.is_recordable || self.is_keyed.load(Ordering::SeqCst)
+    }
+
+    /// Sets whether the job's function has run to its end, so that there is nothing left to interrupt.
+    pub(super) fn set_returned(&self, has_returned: bool) {
+        self.has_returned.store(has_returned, Ordering::SeqCst);
+    }
+
+    /// Returns the value of [`Job::set_returned`].
+    pub(super) fn has_returned(&self) -> bool {
+        self.has_returned.load(Ordering::SeqCst)
     }
 
     /// Stores how the holder chose to end the job after a loss. The first choice applies when the lease ends.
@@ -175,6 +189,16 @@ impl Job {
     /// Makes `complete` record the job even if it finds the keys gone, as it does for a run-once job.
     pub(crate) fn keep_finished_work(&self) {
         locked(&self.outcome).keeps_finished_work = true;
+    }
+
+    /// Makes the release of a run-once job fail if its lock was lost and another holder has recorded the job.
+    pub(crate) fn reject_duplicate(&self) {
+        locked(&self.outcome).rejects_duplicate = self.is_once && !self.is_firing;
+    }
+
+    /// Returns true if [`Job::reject_duplicate`] applies.
+    pub(super) fn rejects_duplicate(&self) -> bool {
+        locked(&self.outcome).rejects_duplicate
     }
 
     /// Makes `complete` record a run-once job without renewing its lease first, and then wait for the record.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Client, ErrorKind, Guard, Loss, Pending, Ticket};
+use quorlock::{AcquireOptions, Client, ErrorKind, Guard, Loss, Pending, Ticket};
 use tokio::time::{Instant, sleep};
 
 use crate::quorum::slow_nodes::Servers;
@@ -129,4 +129,90 @@ async fn job_that_has_returned_is_recorded_without_any_time_limit() {
     job.start_complete().await.expect("has returned first");
     closing.await.expect("closes");
     assert!(other.once("a", HOUR).is_done().await.expect("open"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn admitted_job_gets_the_second_half_while_an_earlier_job_is_interrupted() {
+    let (worker, other) = clients();
+    let earlier = begin(&worker, "earlier").await.expect("free");
+    earlier.begin_work();
+    let closing = start_closing(&worker).await;
+    let admitted = begin(&worker, "admitted").await.expect("may be a step");
+    sleep(LIMIT - 10 * TICK).await;
+    assert_eq!(
+        (earlier.loss(), admitted.loss()),
+        (Some(Loss::Closed), None)
+    );
+    let rejected = begin(&worker, "late").await.expect_err("closing");
+    assert_eq!(rejected.kind(), ErrorKind::Closed);
+    ticket(&worker, "receipt").await;
+    admitted.complete().await.expect("was not interrupted");
+    earlier.abandon();
+    assert!(closing.await.expect("closes"));
+    let job = other.once("admitted", HOUR);
+    assert!(job.is_done().await.expect("open"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn admitted_job_is_interrupted_at_the_limit() {
+    let (worker, _) = clients();
+    let earlier = begin(&worker, "earlier").await.expect("free");
+    let (started, closing) = (Instant::now(), start_closing(&worker).await);
+    let admitted = begin(&worker, "admitted").await.expect("may be a step");
+    admitted.begin_work();
+    earlier.complete().await.expect("held");
+    assert!(!closing.await.expect("closes"));
+    assert_eq!(started.elapsed().as_secs(), LIMIT.as_secs());
+    assert_eq!(admitted.loss(), Some(Loss::Closed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_that_ignores_the_interrupt_is_recorded_in_either_order() {
+    for is_closed_first in [true, false] {
+        let (worker, other) = clients();
+        let job = begin(&worker, "a").await.expect("free");
+        job.begin_work();
+        if !is_closed_first {
+            job.ignore_interrupt();
+        }
+        assert!(!worker.close(Duration::ZERO).await.expect("closes"));
+        if is_closed_first {
+            job.ignore_interrupt();
+        }
+        job.complete().await.expect("has run to its end");
+        assert!(other.once("a", HOUR).is_done().await.expect("open"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_job_whose_lock_has_expired_can_still_be_recorded() {
+    let (worker, other) = clients();
+    let options = AcquireOptions::new().ttl(LIMIT).renew(false);
+    let job = worker.once("a", HOUR).begin(options).await;
+    let job = job.expect("free").expect("not done");
+    job.begin_work();
+    sleep(2 * LIMIT).await;
+    let closing = start_closing(&worker).await;
+    sleep(LIMIT / 2).await;
+    job.finish().await.expect("is sent");
+    assert!(closing.await.expect("closes"));
+    assert!(other.once("a", HOUR).is_done().await.expect("open"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unlocked_job_counts_as_running() {
+    let (worker, _) = clients();
+    let rate = worker.rate("api", 5, HOUR);
+    rate.start_for_job("a", false, true).await.expect("open");
+    worker.count_unlocked_job(true);
+    let (started, closing) = (Instant::now(), start_closing(&worker).await);
+    let rejected = rate.start_for_job("b", false, true).await;
+    assert_eq!(rejected.expect_err("closing").kind(), ErrorKind::Closed);
+    let step = begin(&worker, "step").await.expect("is part of the job");
+    step.complete().await.expect("held");
+
+    sleep(LIMIT * 3 / 4).await;
+    worker.count_unlocked_job(false);
+    assert!(closing.await.expect("closes"));
+    assert!(started.elapsed() > LIMIT * 3 / 4);
 }
