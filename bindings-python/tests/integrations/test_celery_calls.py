@@ -218,7 +218,7 @@ def test_a_task_without_a_key_is_rejected_in_a_batch(worker: Celery, account: st
     for batch in (task.map([account]), task.starmap([(account,)])):
         error = result_of(batch.delay())
         assert isinstance(error, NotHeldError)
-        assert "Give locked_task() a key" in str(error)
+        assert "give locked_task() a key" in str(error)
     assert not locks_of(account)
 
 

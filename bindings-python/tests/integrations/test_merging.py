@@ -519,6 +519,7 @@ def test_send_succeeds_without_the_lock_server(kind, state):
     [
         ({"coalesce": True, "key": None}, "needs a key"),
         ({"coalesce": True, "limit": 2}, "cannot be combined with limit"),
+        ({"coalesce": True, "unlocked": "fail"}, "cannot be combined with unlocked"),
         ({"coalesce": True, "when_held": "skip"}, "needs when_held"),
         ({"coalesce": True, "when_held": "wait"}, "needs when_held"),
         ({"coalesce": "yes"}, "coalesce"),

@@ -46,7 +46,8 @@ class Retention:
                 # If there is nothing left to keep, `reenter` raises the reason.
                 self._share = guard._native.retain() or guard._native.reenter()
                 self._share.begin_work()
-                self._has_failed = False
+                # A schedule's run may cancel its background work.
+                self._has_failed &= guard.due is None
                 self._began_after_loss = guard.loss is not None
             self._pending.add(token)
         return Hold(guard, self, token)
@@ -65,6 +66,10 @@ class Retention:
         """Returns whether all work has ended successfully."""
         with self._mutex:
             return not self._pending and not self._has_failed
+
+    def has_failed(self) -> bool:
+        """Returns whether any work has failed or was cancelled."""
+        return self._has_failed
 
     def fail(self) -> None:
         """Records that the work must not count as done."""

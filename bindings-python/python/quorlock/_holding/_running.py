@@ -64,7 +64,7 @@ def is_future(kind: type) -> bool:
 
 
 def has_failed(future: Any) -> bool:
-    """Returns whether `future`, which must be done, makes the run of a schedule fail."""
+    """Returns whether `future`, which must be done, has failed or was cancelled."""
     # `is_future` accepts objects that do not report their outcome.
     if not (hasattr(future, "cancelled") and hasattr(future, "exception")):
         return False

@@ -15,7 +15,7 @@ export class PaymentsProcessor extends LockedWorkerHost<Attempt, void> {
     private readonly store: PaymentStore,
     private readonly provider: Provider,
   ) {
-    super()
+    super(undefined, { whenUnlocked: 'fail' })
   }
 
   async work({ data: { id, attempt } }: Job<Attempt>): Promise<void> {
