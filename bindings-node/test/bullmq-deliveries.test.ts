@@ -166,7 +166,10 @@ test('a job with a semaphore or a write lock survives its worker', async (t) => 
         const guard = await other.adopt(job.data.quorlock.ticket ?? '')
         await other.simulateLoss(guard.resource)
       } else {
-        const closing = lockedProcessor<Transfer, unknown>(other, () => other.close())
+        const closing = lockedProcessor<Transfer, unknown>(other, async (_, guard) => {
+          await other.close()
+          guard.check()
+        })
         await assert.rejects(closing(job), DelayedError)
       }
       let result: unknown

@@ -270,6 +270,7 @@ test('work that lost its lock is done again, and does not look done', async (t) 
   let works = 0
   line.work(async (_, guard) => {
     if (++works === 1) await client.simulateLoss(guard.resource)
+    guard.check()
     return works
   })
   const job = await line.publish({ attempts: 2, backoff: 20 })

@@ -1,10 +1,13 @@
 /** Runs the engine's fence statements with the application's SQL function. */
 
+import { inspect } from 'node:util'
+
 import type { NativeFence, NativeFenceOptions, NativeGuard } from '../native/index.js'
 import { SharedMap } from './copies.js'
 import { recordRepeat } from './done-ids.js'
-import { AlreadyDoneError, errorOf, invalid } from './errors.js'
+import { AlreadyDoneError, errorOf, invalid, LeaseLostError } from './errors.js'
 import * as input from './input.js'
+import type { LossKnowledge } from './loss-knowledge.js'
 import { doneIdOf } from './names.js'
 import { warnOnce } from './warnings.js'
 
@@ -43,6 +46,11 @@ export const NOT_AWAITED =
 const UNDEFINED_ID =
   "a fence's option done is undefined, so the job is not recorded and a duplicate runs again. If that is intended, omit the option."
 
+/** The member of a guard that this module uses. */
+interface Fenced {
+  readonly knowledge: LossKnowledge
+}
+
 type Execute = (sql: string) => unknown
 type Outcome = { cause: unknown } | undefined
 type Statements = Generator<string, void, Outcome>
@@ -75,7 +83,7 @@ class ObservedPromise extends Promise<void> {
  * used. Without `await`, the others could run after the transaction has ended.
  */
 export function runFence(
-  guard: object,
+  guard: Fenced,
   locks: Locks,
   execute: Execute,
   options: FenceOptions | undefined,
@@ -83,7 +91,7 @@ export function runFence(
   let onUse: (() => void) | undefined
   const used = new Promise<void>((resolve) => (onUse = resolve))
   const run = async (): Promise<void> => {
-    const statements = statementsOf(locks, execute, options, 'postgresql')
+    const statements = notingLoss(guard, statementsOf(locks, execute, options, 'postgresql'))
     let step = statements.next()
     unawaited.set(guard, (unawaited.get(guard) ?? 0) + 1)
     const counted = used.then(() => {
@@ -116,11 +124,12 @@ export function runFence(
 
 /** @internal Implements `Guard.fenceSync()`. */
 export function runFenceSync(
+  guard: Fenced,
   locks: Locks,
   execute: Execute,
   options: FenceOptions | undefined,
 ): void {
-  const statements = statementsOf(locks, execute, options, 'sqlite')
+  const statements = notingLoss(guard, statementsOf(locks, execute, options, 'sqlite'))
   for (let step = statements.next(); step.done !== true;) {
     let result: unknown
     let outcome: Outcome
@@ -143,9 +152,26 @@ export function hasUnawaitedFence(guard: object | null): boolean {
   return guard !== null && (unawaited.get(guard) ?? 0) > 0
 }
 
+/** @internal Emits a warning if a fence of `guard` has not been awaited. */
+export function warnOfUnawaitedFence(guard: { readonly resource: string }): void {
+  if (!hasUnawaitedFence(guard)) return
+  const message = `the fence of ${inspect(guard.resource)} ${NOT_AWAITED}.`
+  process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_FENCE' })
+}
+
 /** @internal Throws if the work that held `guard` has not awaited a fence. */
 export function rejectUnawaitedFence(guard: object | null): void {
   if (hasUnawaitedFence(guard)) throw invalid('fence', NOT_AWAITED)
+}
+
+/** Yields `statements`, and notes if the fence reports a loss. A fence that succeeds reveals nothing. */
+function* notingLoss(guard: Fenced, statements: Statements): Statements {
+  try {
+    yield* statements
+  } catch (error) {
+    if (error instanceof LeaseLostError) guard.knowledge.note()
+    throw error
+  }
 }
 
 /** Yields the statements to run, and receives the failure of each. Throws the fence's error. */

@@ -5,10 +5,10 @@
  * succeeded, and does not reject for a release that fails afterwards.
  */
 
-import { runToCompletion } from './deferred-results.js'
 import { endDuplicate, repeatsNameOf } from './done-ids.js'
 import { invalid } from './errors.js'
 import type { Guard } from './guard.js'
+import { completeJob } from './job-outcome.js'
 import { hold, type InspectOptions, type Work } from './lock.js'
 import type { EngineHandleOptions } from './option-types.js'
 import type { AdoptOptions } from './options.js'
@@ -40,7 +40,7 @@ export function runJob<T>(guard: Guard, work: Work<T>, inspectResult = true): Pr
   const run = async (): Promise<T | null> => {
     try {
       const options = { field: WORK_FIELD, inspectResult, isStrict: true }
-      return await runToCompletion(guard, () => work(guard, guard.signal), options)
+      return await completeJob(guard, () => work(guard, guard.signalFor(work)), options)
     } catch (error) {
       if (!repeatsNameOf(error, guard)) throw error
       await endDuplicate(guard)

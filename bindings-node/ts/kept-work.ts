@@ -1,10 +1,11 @@
 /** Implements `Guard.keepUntil()`. Each promise gets another guard of the lock, which ends when the promise settles. */
 
+import { repeatsNameOf } from './done-ids.js'
 import { invalid } from './errors.js'
 import type { Guard } from './guard.js'
 import type { Shared } from './open-guards.js'
 
-/** The promises that one guard has received. */
+/** @internal The promises that one guard has received. */
 export class KeptWork {
   readonly #guard: Guard
   readonly #shared: Shared
@@ -31,9 +32,12 @@ export class KeptWork {
         (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
       )
       .then(async (error) => {
-        this.#shared.keptGuards--
+        const shared = this.#shared
+        shared.keptGuards--
+        if (error !== undefined && !repeatsNameOf(error, inner)) shared.keptError ??= error
+        const hasFailed = shared.keptError !== undefined && (shared.hasTicket ?? shared.isRunOnce)
         // The last guard of a lock decides whether its work counts as done.
-        const isUndone = this.#guard.isAbandoned || this.#shared.isUndone === true
+        const isUndone = this.#guard.isAbandoned || shared.isUndone === true || hasFailed === true
         if (error === undefined && !isUndone) await inner.finish().catch(() => undefined)
         else inner.abandon()
         if (error === undefined) this.#outcomes.delete(outcome)
@@ -51,6 +55,13 @@ export class KeptWork {
     }
     return errors
   }
+}
+
+/** @internal Returns true if only the guards of `keepUntil` outlive `guard`, and stops them from recording the job. */
+export function leaveUndone(guard: Guard, shared: Shared): boolean {
+  const { guards, keptGuards } = shared
+  if (guard.isEnded || keptGuards === 0 || guards > keptGuards + 1) return false
+  return (shared.isUndone = true)
 }
 
 /** Fails the release of a run-once job without an outcome. The engine cannot, because kept work still has a guard. */

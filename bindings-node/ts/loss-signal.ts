@@ -13,8 +13,8 @@ const POLL_MS = 20
 /** The members of a guard that this module reads. */
 interface Lease {
   readonly isEnded: boolean
-  readonly remainingMs: number
-  readonly loss: unknown
+  readonly leftMs: number
+  readonly engineLoss: unknown
 }
 
 /** Resolves when `signal` is aborted, or when the lease has ended without being lost. */
@@ -106,18 +106,18 @@ function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
 }
 
 function keepAliveUntilRenewed(lease: Lease, isWaiting: () => boolean): Promise<void> {
-  let previousMs = lease.remainingMs
+  let previousMs = lease.leftMs
   return keepAliveWhile(() => {
-    const { remainingMs } = lease
-    const isRenewed = remainingMs > previousMs
-    previousMs = remainingMs
+    const { leftMs } = lease
+    const isRenewed = leftMs > previousMs
+    previousMs = leftMs
     return !isRenewed && isWaiting()
   })
 }
 
 /** Returns false if no loss can be reported any more. The report follows shortly after `loss` is set. */
 function isOpen(lease: Lease): boolean {
-  return !lease.isEnded && (lease.remainingMs > 0 || lease.loss !== null)
+  return !lease.isEnded && (lease.leftMs > 0 || lease.engineLoss !== null)
 }
 
 /** Resolves once the lock of `guard` is released or has expired. Does not keep the process alive. */

@@ -1,15 +1,18 @@
-/** Lets the locks of garbage-collected guards expire. Their work may still be running, so they are not released. */
+/** Tracks open guards. The lock of a garbage-collected guard expires without a release, because its work may still run. */
 
 import * as timers from 'node:timers'
 import { inspect } from 'node:util'
 
+import { pinned } from './bridge.js'
 import type { Client } from './client.js'
-import type { Guard, TracedGuard } from './guard.js'
+import type { Guard } from './guard.js'
+import type { TracedGuard } from './hold-trace.js'
+import type { LossKnowledge } from './loss-knowledge.js'
 
 /** Captured at load time, so that fake timers in tests do not replace it. */
 const { setTimeout } = timers
 
-/** The state that all guards of one lock share. {@link Guard.reenter} creates more than one. */
+/** @internal The state that all guards of one lock share. {@link Guard.reenter} creates more than one. */
 export interface Shared {
   /** The number of open guards. */
   guards: number
@@ -19,8 +22,19 @@ export interface Shared {
   isUndone?: boolean
   /** See {@link Guard.requireAlso}. */
   other?: Guard
-  /** See {@link Guard.withTicket}. */
+  /** The first error of a promise of {@link Guard.keepUntil}, other than a repeat of the whole job. */
+  keptError?: Error
+  readonly knowledge: LossKnowledge
+  /** See {@link Guard.withMark}. */
   hasTicket?: true
+  isRunOnce?: true
+}
+
+/** @internal Returns the guards of `client` that wait for the loss of their lock. */
+export function pinnedGuardsOf(client: Client): Guard[] {
+  return [...pinned.values()]
+    .map(({ listener }) => listener as Guard)
+    .filter((guard) => guard.client === client)
 }
 
 /** @internal What the finalizer needs after a guard has been garbage-collected. */

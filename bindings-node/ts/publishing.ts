@@ -2,6 +2,7 @@
 
 import type { NativeTicketOptions } from '../native/index.js'
 import { runUnstarted } from './deferred/unstarted.js'
+import type { Guard } from './guard.js'
 import * as input from './input.js'
 import type { Mutex } from './mutex.js'
 import type { Once } from './once.js'
@@ -85,6 +86,30 @@ export class AlreadyQueuedError extends Error {}
 export async function sendJob<T>(send: Send<T>, ticket: Ticket): Promise<T> {
   const advice = 'so the job may not have been sent. Run it inside the function'
   return runUnstarted('publish.send', await send(ticket), advice, true)
+}
+
+/** @internal Sends the `ticket` that `guard` has offered, and then calls `confirm`. Releases the lock if `send` fails. */
+export async function handOver<T>(
+  guard: Guard,
+  ticket: Ticket,
+  send: Send<T>,
+  confirm: () => Promise<void>,
+): Promise<T> {
+  let result: T
+  try {
+    result = await sendJob(send, ticket)
+  } catch (error) {
+    guard.isLent = false
+    await guard[Symbol.asyncDispose]().catch(() => undefined)
+    throw error
+  }
+  try {
+    await confirm()
+  } catch (error) {
+    // The job exists. An error would make the caller publish it again.
+    guard.client.warnOfUnconfirmedTicket(guard.resource, error)
+  }
+  return result
 }
 
 const TICKET_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'delayMs'])

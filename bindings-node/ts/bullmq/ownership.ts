@@ -73,7 +73,7 @@ export function missingLockError(job: Job): InvalidArgumentError {
   const field = 'job.data.quorlock'
   const misplaced = findTicket(job.data)
   let reason =
-    'is missing. Publish the job with addLocked(), or set key on the processor to lock jobs from queue.add(). To accept jobs that were published without a lock, set whenUnlocked'
+    'is missing. Publish the job with addLocked(). To accept jobs from queue.add(), set key on the processor or change whenUnlocked'
   if (isCopied(job)) {
     reason =
       'was copied from another job, which owns the lock. Remove the field with ' +

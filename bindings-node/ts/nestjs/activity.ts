@@ -3,15 +3,18 @@
 import type { Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 
-import type { Guard } from '../guard.js'
+/** A job's guard, or its equivalent for a job without a lock. `leftMs` is 0 once the job no longer counts. */
+export interface RunningJob {
+  readonly leftMs: number
+}
 
 /**
  * Returns true while requests or jobs are running. With `isLate`, new requests no longer count if the server still
  * accepts them after the last job, because they may never stop arriving.
  *
- * `jobs` are the guards of one client's jobs that NestJS does not manage. They count for all clients until they end.
+ * `jobs` are the jobs of one client that NestJS does not manage. They count for all clients until they end.
  */
-export type Activity = (isLate: boolean, jobs: readonly Guard[]) => boolean
+export type Activity = (isLate: boolean, jobs: readonly RunningJob[]) => boolean
 
 /** The latest response on each open connection, by server. */
 const responses = new WeakMap<object, Map<Socket, ServerResponse>>()
@@ -36,11 +39,11 @@ export function watchActivity(
   void Promise.allSettled(closing).then(() => (hasJobs = false))
   const latest = server && responses.get(server)
   let counted = [...(latest ?? [])]
-  const unmanaged = new Set<Guard>()
+  const unmanaged = new Set<RunningJob>()
   return (isLate, jobs) => {
     // A consumer that still starts jobs this late has not been closed, and may never stop.
     if (!isLate) for (const job of jobs) unmanaged.add(job)
-    for (const job of unmanaged) if (job.remainingMs === 0) unmanaged.delete(job)
+    for (const job of unmanaged) if (job.leftMs === 0) unmanaged.delete(job)
     if (!isLate || hasJobs || server?.listening !== true) counted = [...(latest ?? [])]
     return (
       hasJobs ||

@@ -37,9 +37,7 @@ export class Holder {
     this.guard = guard
     this.methodCall = methodCall
     // Drop finished callers. A call that schedules its own successor would otherwise grow the list without limit.
-    const others = (enclosingHolders.getStore() ?? []).filter(
-      (holder) => holder.guard.remainingMs > 0,
-    )
+    const others = (enclosingHolders.getStore() ?? []).filter((holder) => holder.guard.leftMs > 0)
     this.#chain = [...others, this]
   }
 
@@ -86,7 +84,7 @@ export type Kind = 'mutex' | 'semaphore' | 'rwlock'
 export function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[] {
   return (enclosingHolders.getStore() ?? []).filter(({ guard }) => {
     if (identityOf(guard.client) !== identityOf(client)) return false
-    if (kindOf(guard) !== kind || guard.remainingMs === 0) return false
+    if (kindOf(guard) !== kind || guard.leftMs === 0) return false
     return guard.resources.some((name) => names.includes(name))
   })
 }

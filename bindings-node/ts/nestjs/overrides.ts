@@ -52,7 +52,7 @@ export async function reenterOverride(
   const isRecursive = holders.some(({ methodCall }) => methodCall?.method === call.method)
   if (override === undefined || isRecursive) return undefined
   await new Promise(setImmediate)
-  return isAwaitedBy([override]) ? override.guard.reenter() : undefined
+  return isAwaitedBy([override]) ? override.guard.share() : undefined
 }
 
 function hasSameObject({ self: one }: MethodCall, { self: other }: MethodCall): boolean {

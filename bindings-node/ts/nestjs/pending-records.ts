@@ -25,14 +25,14 @@ export class PendingRecords {
   }
 
   /** Tracks the record that releasing `guard` writes. Returns a function that receives the result of the release. */
-  #add({ remainingMs }: Guard): (released: Released) => void {
+  #add({ leftMs }: Guard): (released: Released) => void {
     const nowMs = performance.now()
     for (const earlier of this.#records) {
       if (earlier.deadlineMs > nowMs) break
       this.#records.delete(earlier)
     }
     // The engine's wait at exit has the same limits.
-    const record = { deadlineMs: nowMs + Math.min(remainingMs, DEFAULT_CLOSE_TIMEOUT_MS) }
+    const record = { deadlineMs: nowMs + Math.min(leftMs, DEFAULT_CLOSE_TIMEOUT_MS) }
     this.#records.add(record)
     return ({ result }) => {
       if (result !== 'unknown') this.#records.delete(record)

@@ -2,9 +2,8 @@
  * Tracks the locked calls of one client, so that a shutdown can wait for them.
  *
  * Locked work runs undisturbed until one deadline. The whole client is then interrupted, and rejects new calls.
- * Interrupted work is not recorded as completed, but its lock is renewed until the work ends or the process exits. A
- * call that is still running a second later is rejected, so that it cannot block the shutdown. The client closes after
- * the last work has ended.
+ * The lock of interrupted work is renewed until the work ends or the process exits. A call that is still running a second
+ * later is rejected, so that it cannot block the shutdown. The client closes after the last work has ended.
  */
 
 import { setTimeout as later } from 'node:timers/promises'
@@ -12,9 +11,11 @@ import { inspect } from 'node:util'
 
 import type { Client } from '../client.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
-import { pinnedGuardsOf, type Guard } from '../guard.js'
+import type { Guard } from '../guard.js'
 import { identityOf } from '../identity.js'
+import { enclosingJob, type LossKnowledge } from '../loss-knowledge.js'
 import { waitUntilFreed } from '../loss-signal.js'
+import { pinnedGuardsOf } from '../open-guards.js'
 import type { Activity } from './activity.js'
 import { PendingRecords } from './pending-records.js'
 
@@ -39,6 +40,8 @@ interface Call {
   readonly resource: string | null
   /** Returns the method's provider if a timer starts this call. NestJS does not wait for such calls. */
   readonly scheduledOn: (() => object | undefined) | undefined
+  /** The knowledge of the job that has made this call. */
+  readonly caller: LossKnowledge | undefined
   /** Rejects the caller's promise, even if the work is still running. */
   reject?: (error: Error) => void
   guard?: Guard
@@ -61,6 +64,8 @@ export class Shutdown {
   readonly #overdue = new Set<Call>()
   /** The guards of all locked functions, including direct calls of `using` and `run`. Some may be released. */
   #working: WeakRef<Guard>[] = []
+  /** The running jobs that have a rate and no lock, and that NestJS does not manage. */
+  readonly #unlockedJobs = new Map<object, { leftMs: number }>()
   /** The length of `#working` above which released guards are removed. */
   #pruneAbove = 0
   readonly #started = new AbortController()
@@ -76,6 +81,10 @@ export class Shutdown {
     client.onWork = (guard) => {
       if (this.#working.push(new WeakRef(guard)) > this.#pruneAbove) this.#runningGuards()
     }
+    client.onUnlockedJob = (job, isStart) => {
+      if (isStart) this.#unlockedJobs.set(job, { leftMs: Infinity })
+      else this.#removeUnlocked(job)
+    }
   }
 
   /** A signal that is aborted when the shutdown begins. */
@@ -85,13 +94,19 @@ export class Shutdown {
 
   /** Runs `work`, and makes a shutdown wait for it. `work` passes its guard to `track` as soon as it has one. */
   run<T>(resource: string | null, work: Work<T>, scheduledOn?: Call['scheduledOn']): Promise<T> {
-    const call: Call = { resource, scheduledOn }
+    const call: Call = { resource, scheduledOn, caller: enclosingJob() }
     // Pass `resolve` and `reject` directly, and attach no other handler. V8 then continues async stack traces through
     // this promise, which deadlock detection relies on.
     return new Promise<T>((resolve, reject) => {
       call.reject = reject
       this.#track(call, work).then(resolve, reject)
     })
+  }
+
+  /** Works like {@link run} for a job without a lock, whose worker NestJS manages. */
+  runUnlocked<T>(job: object, work: () => Promise<T>): Promise<T> {
+    this.#removeUnlocked(job)
+    return this.run(null, work)
   }
 
   /** Starts the shutdown, and gives the running scheduled methods time to end before the application's hooks. */
@@ -147,6 +162,12 @@ export class Shutdown {
     this.#isOver = true
   }
 
+  #removeUnlocked(job: object): void {
+    const running = this.#unlockedJobs.get(job)
+    if (running !== undefined) running.leftMs = 0
+    this.#unlockedJobs.delete(job)
+  }
+
   #postpone(leastMs: number): void {
     this.#deadlineMs = Math.max(this.#deadlineMs, performance.now() + leastMs)
   }
@@ -155,12 +176,13 @@ export class Shutdown {
     // The job of a call belongs to a worker of NestJS, and no longer counts after `worker.close(true)`.
     const managed = new Set([...this.#calls].map((call) => call.guard))
     const jobs = this.#runningGuards().filter((guard) => guard.isJob && !managed.has(guard))
-    return this.#activity(performance.now() >= this.#startedMs + SHUTDOWN_MS, jobs)
+    const isLate = performance.now() >= this.#startedMs + SHUTDOWN_MS
+    return this.#activity(isLate, [...jobs, ...this.#unlockedJobs.values()])
   }
 
-  /** Returns true while a call waits for its lock, or work runs under a lock. */
+  /** Returns true while a call waits for its lock, or work runs under a lock or a rate. */
   #isBusy(): boolean {
-    return this.#calls.size > 0 || this.#runningGuards().length > 0
+    return this.#calls.size > 0 || this.#unlockedJobs.size > 0 || this.#runningGuards().length > 0
   }
 
   /** Removes the guards whose lock is free from `#working`, and returns the remaining guards. */
@@ -197,6 +219,7 @@ export class Shutdown {
     // A job's processor releases its guard as soon as the call is rejected.
     call.guard?.retainUntil(new Promise<void>((resolve) => (call.onEnd = resolve)))
     this.#overdue.add(call)
+    call.caller?.note()
     call.reject?.(new LeaseLostError(message, details))
     this.#calls.delete(call)
   }

@@ -5,7 +5,7 @@ import { context, diag, SpanStatusCode, type Span, type Tracer } from '@opentele
 import type { Abortable, call } from '../bridge.js'
 import { THIS_COPY } from '../client.js'
 import { QuorlockError } from '../errors.js'
-import type { HoldTrace, TracedGuard } from '../guard.js'
+import type { HoldTrace, TracedGuard } from '../hold-trace.js'
 import { outcomeOf } from '../metrics.js'
 
 /** @internal Returns a replacement for `copy.call` that traces acquiring a lock, and then holding it. */
