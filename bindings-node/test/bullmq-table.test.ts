@@ -2,11 +2,12 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { PassThrough } from 'node:stream'
 import { after, before, test, type TestContext } from 'node:test'
 
 import { DelayedError, FlowProducer, Queue, Worker, type Job } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client, Ticket, type Guard, type Once } from 'quorlock'
+import { Client, ClientClosedError, Ticket, type Guard, type Once } from 'quorlock'
 import {
   addLocked,
   lockedProcessor,
@@ -27,6 +28,7 @@ interface Step {
   readonly ticket_ttl_ms?: number
   readonly ticket_ttl_max_ms?: number
   readonly lock?: string
+  readonly uses?: string
 }
 
 interface Row {
@@ -36,7 +38,7 @@ interface Row {
     readonly key?: string
     readonly key_is_once?: boolean
     readonly expired?: 'fail'
-    readonly unlocked?: 'run'
+    readonly unlocked?: 'run' | 'fail'
     readonly key_prefix?: string
     readonly busy_ms?: number
   }
@@ -142,14 +144,24 @@ class Player {
       Object.assign(seen, { runs: true, holds: await this.#held(), adopted: guard?.isAdopted })
       if (step.broker === 'down') job.updateData = () => Promise.reject(BROKER_DOWN)
       if (action === 'fail') throw DECLINED
-      if (action === 'lose') await this.#client.simulateLoss(step.lock ?? LOCK)
-      if (action === 'close') await this.#client.close(0)
+      if (action === 'return_failed_work')
+        return new PassThrough().on('error', () => undefined).destroy(DECLINED)
+      if (action === 'keep_failed_work') guard?.keepUntil(Promise.reject(DECLINED))
+      if (step.uses === 'token') assert.ok(guard?.fencingToken)
+      if (step.uses === 'remaining') assert.ok(guard?.remainingMs)
+      if (step.uses === 'subscription') assert.ok(guard?.signal)
+      if (step.uses === 'early_check') guard?.check()
+      if (action.startsWith('lose')) await this.#client.simulateLoss(step.lock ?? LOCK)
+      if (action.startsWith('close')) await this.#client.close(0)
+      if (step.uses === 'is_held') assert.equal(guard?.isHeld, false)
+      if (step.uses === 'closed_client')
+        await assert.rejects(this.#client.mutex('receipt').acquire(), ClientClosedError)
       if (action === 'begin_closing') {
         await this.#beginClosing()
         await this.#client.mutex('receipt').using(() => undefined)
       }
       if (action === 'fence') seen.fenced = await fence(guard)
-      guard?.check()
+      if (!action.endsWith('_and_return')) guard?.check()
       return null
     }
     await this.#queue.promoteJobs()
@@ -158,11 +170,13 @@ class Player {
     job.timestamp -= this.#skippedMs
     if (step.broker === 'rejects requeue')
       this.#t.mock.method(job, 'moveToDelayed', () => Promise.reject(BROKER_DOWN), { times: 1 })
+    const processor = lockedProcessor(this.#client, work, this.#options())
     try {
-      await lockedProcessor(this.#client, work, this.#options())(job)
+      await processor(job)
       await job.moveToCompleted(null, 'token', false)
       seen.then = seen.runs === true ? 'completed' : 'skipped'
     } catch (error) {
+      if (error instanceof assert.AssertionError) throw error
       if (error instanceof DelayedError) {
         seen.then = 'requeued'
       } else {

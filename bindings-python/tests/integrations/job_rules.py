@@ -9,13 +9,14 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from concurrent.futures import Future
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 from polling import wait_until
 from queue_drivers import DRIVERS, LOCK, RETENTION, BrokerDown, Declined, Driver, settled
-from quorlock import AsyncGuard, Client, Guard, Ticket
+from quorlock import AsyncGuard, Client, ClientClosedError, Guard, Ticket
 from quorlock._operations._base_guard import Holding
 
 if TYPE_CHECKING:
@@ -31,6 +32,21 @@ WARNINGS = {"expired": "ticket expired before", "prefix": "same nodes and key_pr
 def schema() -> str:
     command = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
     return subprocess.check_output(command, text=True)
+
+
+def failed_work() -> Future[None]:
+    future: Future[None] = Future()
+    future.set_exception(RuntimeError("the upload failed"))
+    return future
+
+
+def use_before(guard: Any, use: str | None) -> None:
+    """Does what a step's `uses` specifies for the time before the action."""
+    members = {"token": "fencing_token", "remaining": "remaining", "subscription": "lost"}
+    if use == "early_check":
+        guard.check()
+    elif use in members:
+        getattr(guard, members[use])
 
 
 class Player:
@@ -80,20 +96,20 @@ class Player:
     def deliver(self, action: str, step: dict[str, Any]) -> None:
         seen: dict[str, Any] = {"runs": False}
 
-        async def work(guard: Guard | AsyncGuard | None) -> None:
+        async def work(guard: Guard | AsyncGuard | None) -> object:
             seen.update(runs=True, holds=self.held(), adopted=guard is not None and guard.is_adopted)
             if action == "fail":
                 raise Declined
-            if action == "lose":
+            if action == "return_failed_work":
+                return failed_work()
+            use_before(guard, step.get("uses"))
+            if action.startswith("lose"):
                 await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
-            elif action == "lose_and_return":
-                await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
-                return
-            elif action == "close":
+            elif action.startswith("close"):
                 await settled(self.driver.client.close(0))
-            elif action == "close_and_return":
-                await settled(self.driver.client.close(0))
-                return
+            elif action == "keep_failed_work":
+                assert guard is not None
+                guard.keep_until(failed_work())
             elif action == "begin_closing":
                 assert not await settled(self.driver.client.close(600))
                 nested: Any = await settled(self.driver.client.mutex("receipt").acquire())
@@ -101,10 +117,18 @@ class Player:
             elif action == "fence":
                 assert guard is not None
                 seen["fenced"] = await self._fence(guard)
-            if guard is not None:
+            if step.get("uses") == "is_held":
+                assert guard is not None
+                seen["is_held"] = guard.is_held
+            elif step.get("uses") == "closed_client":
+                with contextlib.suppress(ClientClosedError):
+                    await settled(self.driver.client.mutex("receipt").acquire())
+            if guard is not None and not action.endswith("_and_return"):
                 guard.check()
+            return None
 
         seen["then"] = self.driver.deliver(work, again="redeliver" in step)
+        assert not seen.get("is_held")
         expected = {
             name: step[name] for name in ("then", "runs", "holds", "adopted", "fenced") if name in step
         }

@@ -40,7 +40,7 @@ from rq.scheduler import RQScheduler
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    Work = Callable[[Guard | AsyncGuard | None], Coroutine[Any, Any, None]]
+    Work = Callable[[Guard | AsyncGuard | None], Coroutine[Any, Any, object]]
 
 RETRY_DELAY = 60
 RETENTION = 86_400
@@ -138,10 +138,10 @@ class Driver(ABC):
         """Delivers the next job, or the last one `again`. Returns the outcome as in `jobs.json`."""
         has_run = False
 
-        async def recorded(guard: Guard | AsyncGuard | None) -> None:
+        async def recorded(guard: Guard | AsyncGuard | None) -> object:
             nonlocal has_run
             has_run = True
-            await work(guard)
+            return await work(guard)
 
         self.work = recorded
         self.before = self._dump()
@@ -221,13 +221,16 @@ class Driver(ABC):
             options["key"] = lambda *_: self.client.once(self.options["key"], RETENTION)
         return options
 
-    def run_work(self) -> None:
-        """Runs the work in a blocking job."""
+    def run_work(self) -> object:
+        """Runs the work in a blocking job, and returns its result."""
         guard = None
         with contextlib.suppress(LookupError):
             guard = Guard.current()
-        with contextlib.suppress(StopIteration):
+        try:
             self.work(guard).send(None)
+        except StopIteration as stop:
+            return stop.value
+        return None
 
     def reply_lost(self) -> contextlib.AbstractContextManager[Any]:
         """Raises after the broker has accepted a published job."""
@@ -274,9 +277,9 @@ class CeleryDriver(Driver):
         if timeout := self.options.get("visibility_timeout"):
             app.conf.broker_transport_options = {"visibility_timeout": timeout}
 
-        def pay(task: Any, attempts: int) -> None:
+        def pay(task: Any, attempts: int) -> object:
             try:
-                self.run_work()
+                return self.run_work()
             except Declined as error:
                 raise task.retry(
                     exc=error, countdown=self.retry_delay, max_retries=attempts - 1
@@ -434,8 +437,8 @@ class RqDriver(Driver):
             job.meta[_RQ_DUE] = time.time()
             job.save_meta()  # type: ignore[no-untyped-call]
 
-        def pay() -> None:
-            self.run_work()
+        def pay() -> object:
+            return self.run_work()
 
         function = rq.locked_job(self.client, **self.worker_options())(pay)
         worker = UnsubscribedWorker([queue], connection=self.redis)
@@ -496,12 +499,12 @@ class ArqDriver(Driver):
 
     async def _deliver(self, again: bool) -> str | None:
         @arq.locked_job(self.client, **self.worker_options())
-        async def pay(ctx: dict[str, Any], attempts: int) -> None:
+        async def pay(ctx: dict[str, Any], attempts: int) -> object:
             guard = None
             with contextlib.suppress(LookupError):
                 guard = AsyncGuard.current()
             try:
-                await self.work(guard)
+                return await self.work(guard)
             except Declined:
                 if ctx["job_try"] < attempts:
                     raise ArqRetry(defer=self.retry_delay) from None
@@ -558,9 +561,9 @@ class DramatiqDriver(Driver):
             broker.add_middleware(AgeLimit(max_age=self.options["age_limit"]), before=Pipelines)
         broker.redis = broker.client = self.redis
 
-        def pay() -> None:
+        def pay() -> object:
             try:
-                self.run_work()
+                return self.run_work()
             except Declined:
                 raise dramatiq.Retry(delay=self.retry_delay * 1000) from None
 
