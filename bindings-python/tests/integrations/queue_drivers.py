@@ -437,7 +437,8 @@ class RqDriver(Driver):
             job.meta[_RQ_DUE] = time.time()
             job.save_meta()  # type: ignore[no-untyped-call]
 
-        def pay() -> object:
+        # With this annotation, a skipped job needs no stored result.
+        def pay() -> None:
             return self.run_work()
 
         function = rq.locked_job(self.client, **self.worker_options())(pay)
