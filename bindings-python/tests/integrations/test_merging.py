@@ -272,13 +272,48 @@ def test_spare_replaces_a_failed_run(shop):
     assert len(shop.runs) == 2
 
 
+def lose_key(shop):
+    shop.client.simulate_loss(Guard.current().resource)
+
+
 def test_run_that_has_lost_its_key_covers_nothing(shop):
     old, newest = shop.change("a", "a")
-    shop.during_run = lambda: shop.client.simulate_loss(Guard.current().resource)
+    shop.during_run = lambda: lose_key(shop)
     shop.outcome(newest)
-    shop.during_run = lambda: None
+    shop.during_run, shop.queue = lambda: None, []
     shop.drain([old])
     assert len(shop.runs) == 2
+
+
+@pytest.mark.parametrize("ending", ["return", "read the token", "raise"])
+def test_run_that_may_have_overwritten_a_later_run_is_repeated(kind, client, ending):
+    shop = kind(client, coalesce=True, retries=1)
+    old, newest = shop.change("a", "a")
+
+    def lose_and_end():
+        shop.during_run = lambda: None
+        lose_key(shop)
+        if ending == "raise":
+            raise OSError("the index is down")
+        return ending == "read the token" and Guard.current().fencing_token
+
+    shop.during_run = lose_and_end
+    assert shop.outcome(shop.outcome(old)) == "ran"
+    (repeat,), shop.queue = shop.queue, []
+    shop.drain([newest])
+    assert (len(shop.runs), shop.outcome(repeat), shop.queue) == (2, "ran", [])
+
+
+def test_message_whose_runs_always_lose_their_key_is_repeated_once(shop):
+    shop.during_run = lambda: lose_key(shop)
+    shop.drain(shop.change("a"))
+    assert len(shop.runs) == 2
+
+
+def test_overdue_message_runs_and_covers_the_backlog(shop):
+    first, second, newest = shop.change(*"a" * 3)
+    with mock.patch.object(_merging, "time", mock.Mock(time=lambda: time.time() + 11)):
+        assert [shop.outcome(each) for each in (first, second, newest)] == ["ran", "skipped", "ran"]
 
 
 def test_newest_message_runs_even_after_a_later_run(shop):
@@ -355,6 +390,46 @@ def test_tracing_headers_do_not_prevent_merging(shop):
         messages += shop.change("a", headers=headers)
     shop.drain(messages)
     assert len(shop.runs) == 1
+
+
+@pytest.mark.parametrize(("tenants", "runs"), [("aaa", 1), ("abc", 3)])
+@pytest.mark.parametrize("place", ["header", "django-structlog"])
+def test_request_ids_do_not_prevent_merging_but_a_tenant_does(shop, place, tenants, runs):
+    messages = []
+    for number, tenant in enumerate(tenants):
+        names = ("Correlation-ID", "X-Request-ID", "requestId", "CELERY_PARENT_ID")
+        context = dict.fromkeys(("request_id", "user_id", "ip", "parent_task_id"), number)
+        headers = dict.fromkeys(names, str(number)) | {"__django_structlog__": context}
+        (headers if place == "header" else context)["tenant"] = tenant
+        messages += shop.change("a", headers=headers)
+    shop.drain(messages)
+    assert len(shop.runs) == runs
+
+
+@pytest.mark.parametrize("kind", [None, "chain"])
+def test_celery_worker_applies_the_debounce_with_quorum_queues(client, kind):
+    shop = CeleryShop(client, debounce=99.5)
+    shop.app.conf.task_default_queue_type = "quorum"
+    (message,) = shop.change("a", kind=kind)
+    assert shop.delay_of(message) == 0
+    delayed = shop.outcome(message)
+    assert 90 < shop.delay_of(delayed) <= 100
+    assert shop.outcome(delayed) == "ran"
+    (late,) = shop.change("a", kind=kind)
+    with mock.patch.object(time, "time", return_value=time.time() + 100):
+        assert shop.outcome(late) == "ran"
+
+
+def test_celery_requeue_hides_the_arguments_and_has_a_short_traceback(client):
+    shop = CeleryShop(client, when_held="retry")
+    shop.task.apply_async((7,), {"value": "secret"}, argsrepr="(*,)", kwargsrepr="{*}")
+    shop.collect()
+    with shop.held(), shop.app:
+        ending = Request(shop.queue.pop(), app=shop.app, task=shop.task).execute()
+    shop.collect()
+    headers = shop.queue.pop().headers
+    assert (headers["argsrepr"], headers["kwargsrepr"]) == ("(*,)", "{*}")
+    assert ending.traceback.count("quorlock") == 1
 
 
 def test_celery_merges_messages_whose_headers_are_copied_into_a_nested_header(client):
