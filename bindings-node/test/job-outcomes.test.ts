@@ -320,3 +320,23 @@ test('complete() does not record a job whose kept work has failed', async (t) =>
     assert.equal(await bench.rival.run(ignore), true)
   }
 })
+
+for (const isWatched of [true, false]) {
+  test(`a step ${isWatched ? 'fails' : 'is done'} if its enclosing work ${isWatched ? 'has' : 'lacks'} a signal`, async (t) => {
+    const bench = new Bench(t)
+    const step = (): Promise<void> =>
+      bench.expect(
+        bench.job.run(() => bench.lose('close')),
+        !isWatched,
+        'step',
+      )
+    let checked: Promise<void> | undefined
+    const outer = bench.client.mutex('outer')
+    const running = isWatched
+      ? outer.using((_, signal) => (checked = step()).then(() => signal.aborted))
+      : outer.using(() => (checked = step()))
+    await running.catch(ignore)
+    await checked
+    assert.ok(checked !== undefined)
+  })
+}

@@ -5,16 +5,18 @@
 
 import { runToCompletion, type ResultOptions } from './deferred-results.js'
 import type { Guard } from './guard.js'
-import { asJob } from './loss-knowledge.js'
+import { asJob, enclosingWorkCouldHaveSeenLoss } from './loss-knowledge.js'
 
 /**
  * @internal Works like {@link runToCompletion} for a job. Afterwards, a loss that the job could not have seen counts as
  * a late loss, which does not fail the job. The caller checks `guard` for any other loss.
+ *
+ * With `isStep`, the job has no queue, and may stop because of the guard of the work that contains it.
  */
 export async function completeJob<T>(
   guard: Guard | null,
   work: () => T | PromiseLike<T>,
-  options: ResultOptions,
+  { isStep = false, ...options }: ResultOptions & { readonly isStep?: boolean },
 ): Promise<T> {
   const result = await asJob(guard?.knowledge, () =>
     runToCompletion(guard, work, { ...options, isJob: true }),
@@ -26,7 +28,9 @@ export async function completeJob<T>(
   const open = guards.filter(({ isEnded }) => !isEnded)
   const lost = open.filter(({ engineLoss }) => engineLoss !== null)
   const isClosing = lost.some(({ client }) => client.isClosing)
-  if (lost.length === 0 || !guards.some(({ knowledge }) => knowledge.couldHaveSeen(isClosing)))
-    for (const one of open) one.markSucceeded()
+  const couldHaveSeen = (): boolean =>
+    guards.some(({ knowledge }) => knowledge.couldHaveSeen(isClosing)) ||
+    (isStep && enclosingWorkCouldHaveSeenLoss())
+  if (lost.length === 0 || !couldHaveSeen()) for (const one of open) one.markSucceeded()
   return result
 }

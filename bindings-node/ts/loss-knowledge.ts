@@ -10,6 +10,16 @@ import { canReceive } from './parameters.js'
 /** The job that runs the current code, or `'adapter'` for a queue adapter's own calls. */
 const caller = new AsyncLocalStorage<LossKnowledge | 'adapter' | undefined>()
 
+/** The members of a guard that this module reads. */
+interface Enclosing {
+  readonly knowledge: LossKnowledge
+  readonly engineLoss: string | null
+  readonly isEnded: boolean
+}
+
+/** The guards of the locked functions and jobs that run the current code. */
+const enclosing = new AsyncLocalStorage<readonly Enclosing[]>()
+
 /** How many calls closed clients have rejected. A job can make its calls from any async context, as through a pool. */
 let rejectedCalls = 0
 
@@ -70,4 +80,20 @@ export function countRejectedCall(operation: string | null | undefined): void {
   if (operation === 'adopt' || current === 'adapter') return
   rejectedCalls++
   if (current !== undefined) current.hasRejectedCall = true
+}
+
+/** @internal Calls the function that runs under `guard`. */
+export function underGuard<R>(guard: Enclosing | null, work: () => R): R {
+  return guard === null ? work() : enclosing.run([...enclosingGuards(), guard], work)
+}
+
+/** @internal Returns true if the work that runs the current code could have seen the loss of its own lock. */
+export function enclosingWorkCouldHaveSeenLoss(): boolean {
+  return enclosingGuards().some(
+    ({ engineLoss, knowledge }) => engineLoss !== null && knowledge.couldHaveSeen(false),
+  )
+}
+
+function enclosingGuards(): Enclosing[] {
+  return enclosing.getStore()?.filter(({ isEnded }) => !isEnded) ?? []
 }

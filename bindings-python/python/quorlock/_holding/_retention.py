@@ -31,7 +31,7 @@ class Retention:
         self._has_failed = False
         self._began_after_loss = False
 
-    def add(self, guard: Any) -> Hold:
+    def add(self, guard: Any, job_work: Retention | None) -> Hold:
         """Registers one piece of work, even if the lock was lost.
 
         Raises:
@@ -50,7 +50,7 @@ class Retention:
                 self._has_failed &= guard.due is None
                 self._began_after_loss = guard.loss is not None
             self._pending.add(token)
-        return Hold(guard, self, token)
+        return Hold(guard, self, token, job_work)
 
     def is_pending(self) -> bool:
         """Returns whether any work is still running."""
@@ -111,10 +111,13 @@ class Retention:
 class Hold:
     """One piece of work that keeps a lock."""
 
-    def __init__(self, guard: Any, retention: Retention, token: object) -> None:
+    def __init__(
+        self, guard: Any, retention: Retention, token: object, job_work: Retention | None
+    ) -> None:
         self.guard = guard
         self._retention = retention
         self._token = token
+        self._job_work = job_work
         self.pid = os.getpid()
 
     def retain(self) -> Any:
@@ -131,6 +134,8 @@ class Hold:
         if self.pid != os.getpid():
             # A forked child does not hold the lock, and may have inherited a locked mutex.
             return
+        if not succeeded and self._job_work is not None:
+            self._job_work.fail()
         is_failed_run = not succeeded and has_run and self.guard.due is not None
         if is_failed_run:
             self.guard._mark_failed()

@@ -132,21 +132,20 @@ async fn job_that_has_returned_is_recorded_without_any_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admitted_job_gets_the_second_half_while_an_earlier_job_is_interrupted() {
+async fn earlier_job_is_interrupted_only_after_the_admitted_job_has_ended() {
     let (worker, other) = clients();
     let earlier = begin(&worker, "earlier").await.expect("free");
     earlier.begin_work();
     let closing = start_closing(&worker).await;
     let admitted = begin(&worker, "admitted").await.expect("may be a step");
     sleep(LIMIT - 10 * TICK).await;
-    assert_eq!(
-        (earlier.loss(), admitted.loss()),
-        (Some(Loss::Closed), None)
-    );
+    assert_eq!((earlier.loss(), admitted.loss()), (None, None));
     let rejected = begin(&worker, "late").await.expect_err("closing");
     assert_eq!(rejected.kind(), ErrorKind::Closed);
     ticket(&worker, "receipt").await;
     admitted.complete().await.expect("was not interrupted");
+    sleep(TICK).await;
+    assert_eq!(earlier.loss(), Some(Loss::Closed));
     earlier.abandon();
     assert!(closing.await.expect("closes"));
     let job = other.once("admitted", HOUR);
@@ -193,6 +192,7 @@ async fn running_job_whose_lock_has_expired_can_still_be_recorded() {
     job.begin_work();
     sleep(2 * LIMIT).await;
     let closing = start_closing(&worker).await;
+    ticket(&worker, "receipt").await;
     sleep(LIMIT / 2).await;
     job.finish().await.expect("is sent");
     assert!(closing.await.expect("closes"));
