@@ -136,6 +136,19 @@ def test_message_that_cannot_be_moved_does_not_block_later_messages(shop: Shop) 
     wait_until("the other messages have run", lambda: sorted(shop.runs) == [1, 2, 3, 4], 10)
 
 
+def test_message_that_cannot_be_decoded_is_fetched_once(
+    shop: Shop, caplog: pytest.LogCaptureFixture
+) -> None:
+    shop.broker.do_enqueue("default", "invalid", b"not JSON")
+    for number in range(5):
+        shop.actor.send(number)
+    shop.worker.start()
+    wait_until("the other messages have run", lambda: len(shop.runs) == 5, 10)
+    shop.worker.stop()
+    assert caplog.text.count("unexpected error") == 1
+    assert shop.broker.client.llen("dramatiq:default") == 0
+
+
 def test_stop_returns_unread_messages(shop: Shop) -> None:
     shop.send(range(100), HOUR_MS)
     shop.hook(before_delay_message=lambda *_: time.sleep(0.05))

@@ -140,7 +140,8 @@ class _HeldMessages:
             self.messages.clear()
             self._close()
             return
-        if _current.held is self and not isinstance(sys.exception(), RedisError | None):
+        has_failed = _current.held is self and not isinstance(sys.exception(), RedisError | None)
+        if has_failed:
             # The message that has caused this error would cause it again, and block all later messages.
             # Dramatiq returns only the other messages.
             with contextlib.suppress(RedisError):
@@ -171,10 +172,10 @@ class _HeldMessages:
             for message in batch:
                 self.messages.pop(id(message), None)
                 self._read.discard(message.options.get(_REDIS_ID))
-        self._return_unreceived()
+        self._return_unreceived(has_failed=has_failed)
         self._close()
 
-    def _return_unreceived(self) -> None:
+    def _return_unreceived(self, *, has_failed: bool) -> None:
         """Returns the messages of a fetch that Redis has executed, but whose reply was lost."""
         import redis
 
@@ -185,6 +186,9 @@ class _HeldMessages:
                     f"{broker.namespace}:__acks__.{self._worker_id}.{queue}"
                 )
                 ids = {name.decode() if isinstance(name, bytes) else name for name in reserved}
+                if has_failed:
+                    # A message that cannot be decoded was received, and would stop each new consumer.
+                    self._read |= ids - self._read
                 for batch in itertools.batched(ids - self._read, _BATCH_SIZE, strict=False):
                     broker.do_requeue(queue, *batch)
             except redis.ConnectionError, redis.TimeoutError:
