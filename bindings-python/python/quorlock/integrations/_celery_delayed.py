@@ -206,10 +206,11 @@ def _is_locked(app: Any, message: Any) -> bool:
 
 def _waiting(qos: Any) -> list[_Delivery]:
     """Returns the locked tasks that have not reached the pool, and that Kombu has not restored."""
-    messages = [] if qos is None else list(qos._delivered.values())
+    if qos is None:
+        return []
     return [
         delivery
-        for message in messages
+        for message in list(qos._delivered.values())
         if (delivery := getattr(message, _DELIVERY, None)) is not None
         and delivery.is_watched
         and not delivery.claim.locked()
