@@ -26,10 +26,12 @@ JOBS = 150
 RESTARTS = 10
 UP_SECONDS, DOWN_SECONDS = 3.5, 1.0
 # A job is late if it is still in the broker this long after the last restart.
+# That includes an interrupted RQ job, which RQ later fails because the job has no retries.
 LATE_SECONDS = float(os.environ.get("RESTARTS_LATE_SECONDS", "120"))
 # Kills the broker instead of shutting it down. Celery then loses a task whose `BRPOP` had no reply.
 IS_CRASH = bool(os.environ.get("RESTARTS_CRASH"))
 PYTHON = [sys.executable, "-m"]
+RQ = [*PYTHON, "rq.cli", "worker", "--job-class", "restart_app.Job"]
 WORKERS = {
     "celery": [
         *PYTHON,
@@ -43,7 +45,9 @@ WORKERS = {
         "info",
     ],
     "dramatiq": [*PYTHON, "dramatiq", "restart_app", "--processes", "1", "--threads", "2"],
-    "rq": [*PYTHON, "rq.cli", "worker", "--job-class", "restart_app.Job"],
+    "rq": RQ,
+    # The options that the manual recommends, because an outage terminates the scheduler.
+    "rq-scheduler": [*RQ, "--with-scheduler", "--maintenance-interval", "10", "--worker-ttl", "25"],
     "arq": [sys.executable, "-c", "import restart_app; restart_app.work()"],
     "bullmq": ["node", "restart_app.mjs"],
 }
@@ -85,7 +89,7 @@ def run_backlog(queue: str, directory: Path, *, has_rate: bool) -> Outcome:
         contextlib.ExitStack() as workers,
     ):
         environment = os.environ | {
-            "QUEUE": queue,
+            "QUEUE": queue.removesuffix("-scheduler"),
             "BROKER": server.url,
             "RQ_REDIS_URL": server.url,
             "HAS_RATE": "1" if has_rate else "",
@@ -131,7 +135,7 @@ def test_backlog_with_a_rate_finishes_through_ten_broker_restarts(tmp_path: Path
     with ThreadPoolExecutor(len(cases)) as pool:
         outcomes = list(pool.map(lambda case: run_backlog(case[0], tmp_path, has_rate=case[1]), cases))
     for (queue, has_rate), outcome in zip(cases, outcomes, strict=True):
-        print(f"{queue:9}{'rate' if has_rate else 'plain':6}{outcome}")
+        print(f"{queue:13}{'rate' if has_rate else 'plain':6}{outcome}")
     for (queue, has_rate), outcome in zip(cases, outcomes, strict=True):
         if has_rate:
             assert outcome.lost == 0, queue
