@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LeaseLostError } from 'quorlock'
 import { addLocked, lockedProcessor } from 'quorlock/bullmq'
 import { testClient } from 'quorlock/testing'
 import { nameOf } from './names.mjs'
@@ -66,6 +65,6 @@ test('a charge is recorded even after a lost lock', async (t) => {
     await client.simulateLoss(nameOf({ id: 7, attempt: 1 }))
     return { status: 'succeeded' }
   })
-  await assert.rejects(deliver(), LeaseLostError)
+  await deliver()
   assert.deepEqual(recorded, [[7, 1, 3000, 'paid']])
 })
