@@ -114,7 +114,7 @@ def _for_bullmq(load: Load, *, is_plain: bool) -> dict[str, str]:
         return shared | {"'payments', charge,": "'payments', faults.observed(charge),"}
     return shared | {
         "Client(REDIS_URL)": f"Client(REDIS_URL, {{ {options} }})",
-        "(client, charge)": "(client, faults.observed(charge))",
+        "(client, charge, ": "(client, faults.observed(charge), ",
         "await addLockedBulk(": "await faults.publish(addLockedBulk, ",
     }
 
