@@ -11,7 +11,11 @@ import { callProvider } from './provider.mjs'
 export const PAGE = 1000
 const WEEK_MS = 7 * 24 * 60 * 60 * 1000
 const UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
-const NEXT_PAGE = `${UNPAID} AND (id > $1 OR $1 IS NULL) ORDER BY id LIMIT ${PAGE}`
+// The queue does not count the jobs that wait for a rate. A page is therefore empty, which ends the
+// pass, if more than two pages of earlier payments have not started. A retrying payment has started.
+const BACKLOG = `${UNPAID} AND started < attempt AND id <= $1 ORDER BY id OFFSET ${2 * PAGE}`
+const NEXT_PAGE = `${UNPAID} AND (id > $1 OR $1 IS NULL)
+  AND NOT EXISTS (${BACKLOG}) ORDER BY id LIMIT ${PAGE}`
 const SET_UNKNOWN = `UPDATE payments
   SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
   WHERE status = 'unpaid' AND id = $1 AND attempt = $2`

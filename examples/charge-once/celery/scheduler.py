@@ -13,7 +13,11 @@ from tasks import app, charge, client
 PAGE = 1000
 WEEK = 7 * 24 * 60 * 60
 UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
-NEXT_PAGE = f"{UNPAID} AND (id > %s OR %s::text IS NULL) ORDER BY id LIMIT {PAGE}"
+# The queue does not count the jobs that wait for a rate. A page is therefore empty, which ends the
+# pass, if more than two pages of earlier payments have not started. A retrying payment has started.
+BACKLOG = f"{UNPAID} AND started < attempt AND id <= %s ORDER BY id OFFSET {2 * PAGE}"
+NEXT_PAGE = f"""{UNPAID} AND (id > %s OR %s::text IS NULL)
+    AND NOT EXISTS ({BACKLOG}) ORDER BY id LIMIT {PAGE}"""
 SET_UNKNOWN = """UPDATE payments
     SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
     WHERE status = 'unpaid' AND id = %s AND attempt = %s"""
@@ -42,7 +46,7 @@ def wait_for_room() -> bool:
 
 def publish_page(after: object) -> object:
     """Publishes the unpaid payments after an ID. Returns the last ID, or `None` after the last page."""
-    rows = database.query(NEXT_PAGE, after, after)
+    rows = database.query(NEXT_PAGE, after, after, after)
     jobs = [(client.once(name_of(*row), WEEK), row) for row in rows]
     # The call skips queued, running and completed jobs.
     try:

@@ -45,7 +45,7 @@ export class BillingService {
 
   /** Publishes the unpaid payments after an ID. Returns the last ID, unless this was the last page. */
   private async publishPage(after: Attempt['id'] | undefined): Promise<Attempt['id'] | undefined> {
-    const rows = await this.store.unpaidAfter(after, PAGE)
+    const rows = await this.store.nextPage(after, PAGE)
     const jobs = rows.map(({ id, attempt }) => {
       const lock = this.locks.once(nameOf({ id, attempt }), WEEK_MS)
       return { lock, name: 'charge', data: { id, attempt } }

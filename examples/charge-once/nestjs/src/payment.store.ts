@@ -1,10 +1,16 @@
 import { Injectable, Logger, type OnModuleInit } from '@nestjs/common'
 import { UnrecoverableError } from 'bullmq'
-import { DataSource, MoreThan } from 'typeorm'
+import { DataSource } from 'typeorm'
 import { nameOf } from './names.js'
 import { Payment, type Attempt, type Result } from './payment.entity.js'
 
 const SCHEMA = `SELECT 'start_attempt'::regproc, 'record_result'::regproc FROM payments, ledger LIMIT 0`
+const UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
+// The queue does not count the jobs that wait for a rate. A page is therefore empty, which ends the
+// pass, if more than two pages of earlier payments have not started. A retrying payment has started.
+const BACKLOG = `${UNPAID} AND started < attempt AND id <= $1 ORDER BY id OFFSET 2 * $2`
+const NEXT_PAGE = `${UNPAID} AND (id > $1 OR $1 IS NULL)
+  AND NOT EXISTS (${BACKLOG}) ORDER BY id LIMIT $2`
 const SET_UNKNOWN = `UPDATE payments
   SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
   WHERE status = 'unpaid' AND id = $1 AND attempt = $2`
@@ -22,10 +28,9 @@ export class PaymentStore implements OnModuleInit {
     })
   }
 
-  unpaidAfter(after: Attempt['id'] | undefined, take: number): Promise<Attempt[]> {
-    const where = { status: 'unpaid', ...(after !== undefined && { id: MoreThan(after) }) }
-    const select = { id: true, attempt: true }
-    return this.db.manager.find(Payment, { select, where, order: { id: 'ASC' }, take })
+  /** Returns up to `size` unpaid payments after an ID. */
+  nextPage(after: Attempt['id'] | undefined, size: number): Promise<Attempt[]> {
+    return this.db.query<Attempt[]>(NEXT_PAGE, [after ?? null, size])
   }
 
   /** Returns `false` if the attempt is no longer unpaid. */

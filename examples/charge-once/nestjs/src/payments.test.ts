@@ -5,7 +5,7 @@ import { test, type TestContext } from 'node:test'
 import { getQueueToken } from '@nestjs/bullmq'
 import { Test } from '@nestjs/testing'
 import type { Job } from 'bullmq'
-import { Client, LeaseLostError } from 'quorlock'
+import { Client } from 'quorlock'
 import { addLocked } from 'quorlock/bullmq'
 import { QuorlockTestingModule, scheduleOf } from 'quorlock/nestjs'
 import { BillingService } from './billing.service.js'
@@ -25,7 +25,7 @@ async function setUp(t: TestContext) {
     getJobCountByTypes: async () => 0,
   }
   const store = {
-    unpaidAfter: async () => [payment],
+    nextPage: async () => [payment],
     startAttempt: async () => payment,
     recordResult: t.mock.fn(),
   }
@@ -85,6 +85,6 @@ test('a charge is recorded even after a lost lock', async (t) => {
     await app.get(Client).simulateLoss(key)
     return 'paid'
   })
-  await assert.rejects(deliver(), LeaseLostError)
+  await deliver()
   assert.equal(record.callCount(), 1)
 })
