@@ -67,6 +67,64 @@ test('an outage allows no start', async (t) => {
   await assert.rejects(rate.acquire({ waitMs: 0 }), QuorumUnavailableError)
 })
 
+test('pause takes milliseconds or a header, and a shorter pause changes nothing', async (t) => {
+  const client = testClient(t)
+  const cases: [duration: Parameters<Rate['pause']>[0], ms: number][] = [
+    [300_000, 300_000],
+    [299_999.5, 300_000],
+    ['300', 300_000],
+    [' 300.5 ', 300_500],
+    [['300', '5'], 300_000],
+    [new Date(Date.now() + 300_000).toUTCString(), 300_000],
+  ]
+  for (const header of [null, undefined, [], '', 'soon', '86401', '5, 5', '\ud800'])
+    cases.push([header, 60_000])
+  for (const [index, [duration, ms]] of cases.entries()) {
+    const rate = client.rate(`api:${index}`, 5, HOURLY)
+    assert.deepEqual([await rate.pause(duration), await rate.pause(1)], [true, true])
+    const request = Reflect.get(rate, 'requestForJob') as (...args: unknown[]) => Promise<number>
+    const leftMs = await request.call(rate, 'job', '', false)
+    assert.ok(ms - 20_000 < leftMs && leftMs <= ms + 10, `${String(duration)}: ${leftMs} ms`)
+    await assert.rejects(rate.acquire({ waitMs: 0 }), LockContendedError)
+  }
+})
+
+test('a pause that is over or invalid delays nothing', async (t) => {
+  const client = testClient(t)
+  const rate = client.rate('api', 5, HOURLY)
+  for (const duration of [0, -5_000, '0', 'Sun, 06 Nov 1994 08:49:37 GMT'])
+    assert.equal(await rate.pause(duration), true)
+  const name = 'InvalidArgumentError'
+  for (const duration of [
+    NaN,
+    Infinity,
+    Date.now(),
+    true,
+    5n,
+    [5],
+    Buffer.from('5'),
+    new Date(),
+    new Headers(),
+  ])
+    await assert.rejects(rate.pause(duration as never), { name, field: 'duration' })
+  await assert.rejects(client.rate('api:{tenant}', 5, HOURLY).pause(1), {
+    name,
+    message: /placeholder/,
+  })
+  await rate.acquire({ waitMs: 4_000 })
+})
+
+test('pause returns false in an outage, and rejects after close()', async (t) => {
+  const [server] = await startServers(1)
+  await server.stop()
+  t.mock.method(process, 'emitWarning', () => undefined)
+  await using client = new Client(server.url, { waitMs: 300 })
+  const rate = client.rate('api', 5, HOURLY)
+  assert.equal(await rate.pause('60'), false)
+  await client.close()
+  await assert.rejects(rate.pause('60'), ClientClosedError)
+})
+
 test('invalid arguments are rejected when the rate is created', (t) => {
   const client = testClient(t)
   const create = client.rate.bind(client) as (...args: unknown[]) => Rate
