@@ -1,13 +1,15 @@
+// Tests BullMQ's `rate` option, beyond the rows of tests/vectors/jobs.json.
 // The rates have a period of an hour, so no test depends on timing. A test gives a job its turn by raising the limit.
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test, type TestContext } from 'node:test'
 
-import { DelayedError, FlowProducer, Queue, Worker, type Job, type WorkerOptions } from 'bullmq'
+import { DelayedError, Queue, Worker, type Job, type WorkerOptions } from 'bullmq'
 import { Redis } from 'ioredis'
 import { Client, Guard, LockContendedError, Ticket, type Rate } from 'quorlock'
 import {
   addLocked,
+  addWithGuard,
   lockedProcessor,
   type Locked,
   type LockedProcessor,
@@ -50,8 +52,6 @@ class Shop {
   /** The IDs of the jobs whose work has run. */
   readonly runs: string[] = []
   limit = 1
-  /** Runs between the job's locks and its count. */
-  beforeCount: (() => Promise<unknown>) | undefined
   readonly #workers: Worker[] = []
   #manual: Worker | undefined
 
@@ -62,15 +62,7 @@ class Shop {
     })
   }
 
-  readonly rate = (): Rate => {
-    const rate = this.client.rate('api', this.limit, HOURLY)
-    const request = Reflect.get(rate, 'requestForJob') as (...args: unknown[]) => Promise<number>
-    const requestForJob = async (...args: unknown[]): Promise<number> => {
-      if (args[2] === true) await this.beforeCount?.()
-      return request.apply(rate, args)
-    }
-    return Object.assign(rate, { requestForJob })
-  }
+  readonly rate = (): Rate => this.client.rate('api', this.limit, HOURLY)
 
   /** Counts a start regardless of the limit and the line. */
   async useStart(): Promise<void> {
@@ -147,101 +139,7 @@ test("a job over its tenant's rate frees the worker, and consumes no attempt", a
   assert.equal(shop.client.stats().rateWaits, 2)
 })
 
-test('whenUnlocked still applies, and busyMs does not change the turn', async (t) => {
-  const shop = new Shop(t)
-  await shop.useStart()
-  const job = await shop.add()
-  const delivery = await shop.next()
-  await assert.rejects(shop.processor({ whenUnlocked: 'fail' })(delivery), /quorlock: is missing/)
-  await assert.rejects(shop.processor({ busyMs: 1 })(delivery), DelayedError)
-  assert.ok((await shop.delayMs(job)) > DELAY_MS / 2)
-})
-
-for (const kind of ['mutex', 'once'] as const) {
-  for (const moment of ['before', 'after'] as const) {
-    test(`a job that is rejected ${moment} it adopts its ${kind} ticket keeps the lock`, async (t) => {
-      const shop = new Shop(t)
-      const { client, queue } = shop
-      const lock = kind === 'once' ? client.once('pay', HOUR_MS) : client.mutex('pay')
-      const publish = () => addLocked(queue, lock, 'call', {}, { ttlMs: 60_000 })
-      const job = await publish()
-      const processor = shop.processor({ key: () => 'account', limit: 1, whenExpired: 'fail' })
-      t.mock.method(process, 'emitWarning', () => undefined)
-      if (moment === 'before') await shop.useStart()
-      else shop.beforeCount = () => shop.useStart()
-
-      // Three crashes would pause a run-once job.
-      for (let requeue = 0; requeue < 3; requeue++) {
-        if (moment === 'after') shop.limit = requeue + 1
-        await assert.rejects(processor(await shop.next()), DelayedError)
-        const { data, attemptsMade } = await shop.stored(job)
-        const { ttlMs } = Ticket.decode(data.quorlock.ticket ?? '')
-        assert.ok(ttlMs > DELAY_MS && ttlMs <= DELAY_MS + 60_000, `${ttlMs}`)
-        assert.ok((await redis.pttl(`${shop.name}:pay`)) > (await shop.delayMs(job)))
-        assert.deepEqual([data.quorlock.failed, attemptsMade, shop.runs], [undefined, 0, []])
-        assert.equal(await publish(), null)
-        assert.equal((await client.inspect('pay')).jobPauseMs, null)
-        await (await client.semaphore('account', 1).acquire({ waitMs: 0 })).release()
-      }
-
-      ;[shop.limit, shop.beforeCount] = [100, undefined]
-      assert.equal(await processor(await shop.next()), true)
-      assert.equal((await publish()) === null, kind === 'once')
-    })
-  }
-}
-
-test('removing a job that waits for its rate releases its lock', async (t) => {
-  const shop = new Shop(t)
-  await shop.useStart()
-  const job = await addLocked(shop.queue, shop.client.mutex('pay'), 'call', {})
-  await assert.rejects(shop.processor()(await shop.next()), DelayedError)
-  await job?.remove()
-  await waitUntil('the lock is free', async () => (await redis.exists(`${shop.name}:pay`)) === 0)
-})
-
-test("a retry counts, and a wait for the rate keeps the retry's right to its lock", async (t) => {
-  const shop = new Shop(t)
-  const options = { rate: shop.rate, whenExpired: 'fail' } as const
-  await addLocked(shop.queue, shop.client.mutex('pay'), 'call', {}, { job: { attempts: 2 } })
-  const [first, declined] = [await shop.next(), new Error('declined')]
-  const failing: Processor = lockedProcessor(shop.client, () => Promise.reject(declined), options)
-  await assert.rejects(failing(first), declined)
-  await first.moveToFailed(declined, 'token')
-  await assert.rejects(shop.processor(options)(await shop.next()), DelayedError)
-  await redis.del(`${shop.name}:pay`)
-  shop.limit = 2
-  assert.equal(await shop.processor(options)(await shop.next()), false)
-})
-
-test('a duplicate neither counts nor waits, and leaves the line', async (t) => {
-  const shop = new Shop(t)
-  await addLocked(shop.queue, shop.client.once('pay', HOUR_MS), 'call', {})
-  const job = await shop.next()
-  shop.limit = 2
-  for (let delivery = 0; delivery < 2; delivery++) await shop.processor()(job)
-  assert.equal(await shop.waiting(), 0)
-  await shop.expectStartsLeft(1)
-  assert.equal(await shop.processor()(job), undefined)
-  assert.deepEqual([shop.runs.length, await shop.waiting()], [1, 0])
-})
-
-test('a job whose run-once key is done does not wait for the rate', async (t) => {
-  const shop = new Shop(t)
-  const options = { rate: shop.rate, key: () => shop.client.once('pay', HOUR_MS) }
-  const processor: Processor = lockedProcessor(
-    shop.client,
-    () => Promise.resolve<unknown>('paid'),
-    options,
-  )
-  for (const result of ['paid', undefined]) {
-    await shop.add()
-    assert.equal(await processor(await shop.next()), result)
-  }
-  assert.equal(await shop.waiting(), 0)
-})
-
-test('a job whose lock is busy or whose key throws does not count, and leaves the line', async (t) => {
+test('a job whose key throws does not count, and leaves the line', async (t) => {
   const shop = new Shop(t)
   await shop.useStart()
   await shop.add()
@@ -249,20 +147,35 @@ test('a job whose lock is busy or whose key throws does not count, and leaves th
   await assert.rejects(processor(await shop.next()), DelayedError)
   assert.equal(await shop.waiting(), 1)
   shop.limit = 2
-  await using _ = await shop.client.mutex('account').acquire()
-  await assert.rejects(processor(await shop.next()), DelayedError)
-  assert.equal(await shop.waiting(), 0)
   await assert.rejects(shop.processor({ key: () => assert.fail('bad') })(await shop.next()), /bad/)
   assert.equal(await shop.waiting(), 0)
   await shop.expectStartsLeft(1)
 })
 
-test('a job whose lock is lost during the count does not run', async (t) => {
+test('a job takes turns by its priority and the name of any published lock', async (t) => {
   const shop = new Shop(t)
-  await shop.add()
-  shop.beforeCount = () => shop.client.simulateLoss('account')
-  await assert.rejects(shop.processor({ key: () => 'account' })(await shop.next()), DelayedError)
-  assert.deepEqual(shop.runs, [])
+  const { client, queue } = shop
+  const groups = new Set<string>()
+  const requestForJob = (_: string, group: string): Promise<number> => {
+    groups.add(group)
+    return Promise.resolve(0)
+  }
+  const processor = shop.processor({ rate: Object.assign(shop.rate(), { requestForJob }) })
+  const locks = [
+    client.multi(['move:acme:1', 'move:acme:2']),
+    client.semaphore('permit:acme', 2),
+    client.rwlock('file:acme').read(),
+  ]
+  for (const lock of locks) {
+    await addWithGuard(queue, await lock.acquire(), 'call', {}, { job: { priority: 7 } })
+    await processor(await shop.next())
+  }
+  await (await shop.add()).changePriority({ priority: 2 })
+  await processor(await shop.next())
+  assert.deepEqual(
+    [...groups],
+    ['7:move:acme', '7:permit:acme', '7:file:acme', `2:${shop.name}:call`],
+  )
 })
 
 test('a parked job that is over its rate does not delay the other parked jobs', async (t) => {
@@ -361,22 +274,6 @@ test('an outage of the rate, or a closed client, requeues the job with its lock'
   for (const job of [await shop.next(), await shop.next()])
     results.push(await shop.processor()(job))
   assert.deepEqual(new Set(results), new Set([true, 'unlocked']))
-})
-
-test("a flow's parent waits for a child that is over its rate", async (t) => {
-  const shop = new Shop(t)
-  const flows = new FlowProducer({ connection: shop.connection })
-  t.after(() => flows.close())
-  await shop.useStart()
-  const child = { name: 'child', queueName: shop.name, opts: { failParentOnFailure: true } }
-  const { job } = await flows.add({ name: 'parent', queueName: shop.name, children: [child] })
-  shop.start(shop.processor())
-  await waitUntil('the child waits', async () => (await shop.queue.getDelayedCount()) === 1)
-  assert.equal(await job.getState(), 'waiting-children')
-  shop.limit = 3
-  await shop.queue.promoteJobs()
-  await waitUntil('the parent completes', () => job.isCompleted())
-  assert.deepEqual(Object.values(await job.getChildrenValues()), ['unlocked'])
 })
 
 test('a sandboxed job waits for its rate, and keeps its lock', async (t) => {

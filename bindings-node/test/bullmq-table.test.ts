@@ -7,7 +7,16 @@ import { after, before, test, type TestContext } from 'node:test'
 
 import { DelayedError, FlowProducer, Queue, Worker, type Job } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client, ClientClosedError, Ticket, type Guard, type Once } from 'quorlock'
+import {
+  Client,
+  ClientClosedError,
+  LockContendedError,
+  QuorumUnavailableError,
+  Ticket,
+  type Guard,
+  type Once,
+  type Rate,
+} from 'quorlock'
 import {
   addLocked,
   lockedProcessor,
@@ -29,6 +38,9 @@ interface Step {
   readonly ticket_ttl_max_ms?: number
   readonly lock?: string
   readonly uses?: string
+  readonly name?: string
+  readonly rate?: 'overtaken' | 'loses lock' | 'down' | 'down at count' | 'missing'
+  readonly group?: string
 }
 
 interface Row {
@@ -41,11 +53,14 @@ interface Row {
     readonly unlocked?: 'run' | 'fail'
     readonly key_prefix?: string
     readonly busy_ms?: number
+    readonly limit?: number
+    readonly rate_ms?: number
   }
   readonly steps: readonly Step[]
 }
 
 type Data = Locked<object>
+type RateRequest = (job: string, group: string, counts: boolean) => Promise<number>
 
 const { rows } = JSON.parse(readFileSync(join(ROOT, 'tests/vectors/jobs.json'), 'utf8')) as {
   rows: Row[]
@@ -93,6 +108,7 @@ class Player {
   #before: [key: string, value: Buffer][] = []
   /** The time that `expire` has skipped. */
   #skippedMs = 0
+  #rateName = 'api'
 
   constructor(t: TestContext, nodes: string[], settings: Row['worker'] = {}) {
     this.#nodes = nodes
@@ -122,7 +138,8 @@ class Player {
     }
     const client = new Client(this.#nodes, { ticketTtlMaxMs })
     this.#t.after(() => client.close())
-    const lock = kind === 'once' ? client.once(LOCK, RETENTION_MS) : client.mutex(LOCK)
+    const { name = LOCK } = step
+    const lock = kind === 'once' ? client.once(name, RETENTION_MS) : client.mutex(name)
     const acquire = { ttlMs: Math.min(ttlMs ?? Infinity, 10_000) }
     if (broker === 'down')
       this.#t.mock.method(this.#queue, 'add', () => Promise.reject(BROKER_DOWN), { times: 1 })
@@ -170,7 +187,10 @@ class Player {
     job.timestamp -= this.#skippedMs
     if (step.broker === 'rejects requeue')
       this.#t.mock.method(job, 'moveToDelayed', () => Promise.reject(BROKER_DOWN), { times: 1 })
-    const processor = lockedProcessor(this.#client, work, this.#options())
+    const processor = lockedProcessor(this.#client, work, {
+      ...this.#options(),
+      ...(this.#settings.rate_ms !== undefined && { rate: () => this.#watchedRate(step) }),
+    })
     try {
       await processor(job)
       await job.moveToCompleted(null, 'token', false)
@@ -228,6 +248,27 @@ class Player {
 
   async follow_ups(count: number): Promise<void> {
     assert.equal(await this.#receipts.getWaitingCount(), count)
+  }
+
+  async take_start(isGranted: boolean): Promise<void> {
+    const start = this.#rate(this.#other).acquire({ waitMs: 0 })
+    await (isGranted ? start : assert.rejects(start, LockContendedError))
+  }
+
+  next_period(): void {
+    this.#rateName += '+'
+  }
+
+  async pause_ms(durationMs: number): Promise<void> {
+    assert.equal(await this.#rate(this.#other).pause(durationMs), true)
+  }
+
+  async waiting(count: number): Promise<void> {
+    // A job leaves the line without waiting for a reply.
+    await waitUntil(`${count} jobs wait`, async () => {
+      const [line] = await redis.keys(`*${this.#rateName}*-line`)
+      return (line === undefined ? 0 : await redis.zcard(line)) === count
+    })
   }
 
   async hold(name: string): Promise<void> {
@@ -309,6 +350,28 @@ class Player {
     return { parent, placeholder: children?.[0]?.job ?? assert.fail() }
   }
 
+  #rate(client: Client): Rate {
+    return client.rate(this.#rateName, 1, { perMs: this.#settings.rate_ms ?? NaN })
+  }
+
+  /** Returns the worker's rate, which applies the step's `rate` and checks its `group`. */
+  #watchedRate({ rate: event, group: expected }: Step): Rate {
+    if (event === 'missing') return undefined as never
+    const rate = this.#rate(this.#client)
+    const request = (Reflect.get(rate, 'requestForJob') as RateRequest).bind(rate)
+    const requestForJob: RateRequest = async (job, group, counts) => {
+      // The priority comes first.
+      if (expected !== undefined) assert.ok(group.endsWith(`:${expected}`), group)
+      // Under the job's own ID, the start is granted without a wait.
+      if (counts && event === 'overtaken') assert.equal(await request(job, group, true), 0)
+      if (counts && event === 'loses lock') await this.#client.simulateLoss(LOCK)
+      if (event === 'down' || (counts && event === 'down at count'))
+        throw new QuorumUnavailableError('down')
+      return request(job, group, counts)
+    }
+    return Object.assign(rate, { requestForJob })
+  }
+
   #keys(): Promise<string[]> {
     return redis.keys(`bull:${this.#queue.name}[-:]*`)
   }
@@ -319,13 +382,13 @@ class Player {
   }
 
   #options(): LockedProcessorOptions<number, string | Once> {
-    const { key: name, key_is_once: isOnce = false, expired, unlocked } = this.#settings
+    const { key: name, key_is_once: isOnce = false, expired, unlocked, limit } = this.#settings
     const key = (): string | Once =>
       isOnce ? this.#client.once(name ?? '', RETENTION_MS) : (name ?? '')
     // With `busyMs`, the worker does not reserve a key in the background between two steps.
     const busyMs = name === undefined || isOnce ? this.#settings.busy_ms : 60_000
     const options = { busyMs, whenExpired: expired, whenUnlocked: unlocked as undefined }
-    return name === undefined ? options : { ...options, key }
+    return name === undefined ? options : { ...options, key, limit }
   }
 
   async #held(): Promise<string[]> {
@@ -349,8 +412,9 @@ async function fence(guard: Guard | null): Promise<number> {
 for (const row of rows.filter(({ queues }) => queues?.includes('bullmq') ?? true)) {
   test(row.case, async (t) => {
     await redis.flushall()
-    // An embedded node is cheaper, but its keys cannot be aged.
-    const nodes = row.steps.some((step) => 'expire' in step) ? [broker.url] : memory()
+    // An embedded node is cheaper, but its keys cannot be aged or read.
+    const usesKeys = row.steps.some((step) => 'expire' in step || 'waiting' in step)
+    const nodes = usesKeys ? [broker.url] : memory()
     const player = new Player(t, nodes, row.worker)
     for (const step of row.steps) {
       const [name, value] = Object.entries<unknown>({ ...step })[0] ?? assert.fail()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import re
 import sqlite3
 import subprocess
 import sys
@@ -14,13 +15,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
+import redis
 from polling import wait_until
 from queue_drivers import DRIVERS, LOCK, RETENTION, BrokerDown, Declined, Driver, settled
-from quorlock import AsyncGuard, Client, ClientClosedError, Guard, Ticket
+from quorlock import (
+    AsyncGuard,
+    Client,
+    ClientClosedError,
+    Guard,
+    LockContendedError,
+    QuorumUnavailableError,
+    Ticket,
+)
 from quorlock._operations._base_guard import Holding
+from quorlock.integrations._rates import RateLine
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Generator, Iterator
 
     import pytest
 
@@ -57,6 +68,9 @@ class Player:
         self.log: pytest.LogCaptureFixture = self.fixture("caplog")
         self.guards: dict[str, Guard] = {}
         self.tickets: list[Ticket] = []
+        self.rate_name = "api"
+        if "rate_ms" in driver.options:
+            driver.options = {**driver.options, "rate": lambda *_: self._rate(driver.client)}
 
     def play(self, step: dict[str, Any]) -> None:
         offered = Holding._offered_ticket
@@ -75,8 +89,61 @@ class Player:
         with (
             faults[step.get("broker")](),
             mock.patch.object(Holding, "_offered_ticket", record),
+            mock.patch("queue_drivers.LOCK", step.get("name", LOCK)),
+            self._watching_rate(step),
         ):
             getattr(self, name)(value, step)
+
+    def _rate(self, client: Any) -> Any:
+        return client.rate(self.rate_name, 1, per=self.driver.options["rate_ms"] / 1000)
+
+    @contextlib.contextmanager
+    def _watching_rate(self, step: dict[str, Any]) -> Generator[None]:
+        """Applies a step's `rate`, and checks its `group`."""
+        event, ask, groups = step.get("rate"), RateLine.ask, set[str]()
+
+        async def watched(line: RateLine, *, counts: bool) -> None:
+            groups.add(line.group)
+            if counts and event == "overtaken":
+                # Under the job's own ID, the start is granted without a wait.
+                begin = self.other._native.rate_for_job
+                assert not self._rate(self.other)._run(begin, line.job_id, line.group, True)
+            elif counts and event == "loses lock":
+                await settled(self.driver.client.simulate_loss(LOCK))
+            elif event == "down" or (counts and event == "down at count"):
+                line.rate._run = mock.Mock(side_effect=QuorumUnavailableError("down"))  # type: ignore[method-assign]
+            await ask(line, counts=counts)
+
+        missing = mock.patch.dict(self.driver.options, rate=lambda *_: None)
+        with (
+            mock.patch.object(RateLine, "ask", watched),
+            missing if event == "missing" else contextlib.nullcontext(),
+        ):
+            yield
+        if "group" in step:
+            (group,) = groups
+            # The priority comes first, and a task's name can include its module.
+            assert re.search(f"[:.]{step['group']}$", group)
+
+    def take_start(self, is_granted: bool, _: object) -> None:
+        try:
+            self._rate(self.other).acquire(wait=0)
+        except LockContendedError:
+            assert not is_granted
+        else:
+            assert is_granted
+
+    def next_period(self, *_: object) -> None:
+        self.rate_name += "+"
+
+    def pause_ms(self, duration_ms: int, _: object) -> None:
+        assert self._rate(self.other).pause(duration_ms / 1000)
+
+    def waiting(self, count: int, _: object) -> None:
+        with redis.Redis.from_url(self.driver.nodes[0]) as node:
+            pattern = f"*{self.rate_name}*-line"
+            # A job leaves the line without waiting for a reply.
+            wait_until(f"{count} jobs wait", lambda: sum(map(node.zcard, node.keys(pattern))) == count)
 
     def held(self) -> list[str]:
         return [name for name in ("account", LOCK) if self.other.mutex(name).locked()]
@@ -229,9 +296,9 @@ class Player:
 
 def play(queue: str, row: dict[str, Any], request: pytest.FixtureRequest) -> None:
     broker, node = request.getfixturevalue("broker_and_node").urls
-    # An embedded node is cheaper, but its keys cannot be aged.
-    has_expiry = any("expire" in step for step in row["steps"])
-    nodes = [node] if has_expiry else request.getfixturevalue("memory")
+    # An embedded node is cheaper, but its keys cannot be aged or read.
+    uses_keys = any("expire" in step or "waiting" in step for step in row["steps"])
+    nodes = [node] if uses_keys else request.getfixturevalue("memory")
     driver = DRIVERS[queue](broker, nodes, row.get("worker", {}))
     with contextlib.closing(driver), Client(nodes, allow_on_loop=True) as other:
         player = Player(driver, other, request)
