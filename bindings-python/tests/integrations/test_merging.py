@@ -18,7 +18,7 @@ from dramatiq.middleware import AgeLimit, Callbacks, Pipelines, Retries
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 from quorlock import Client, Guard, InvalidArgumentError
-from quorlock.integrations import _merging
+from quorlock.integrations import _attempts, _merging
 from quorlock.integrations._request_hash import request_hash
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
@@ -302,6 +302,22 @@ def test_run_that_may_have_overwritten_a_later_run_is_repeated(kind, client, end
     (repeat,), shop.queue = shop.queue, []
     shop.drain([newest])
     assert (len(shop.runs), shop.outcome(repeat), shop.queue) == (2, "ran", [])
+
+
+@pytest.mark.parametrize("does_return", [True, False])
+def test_repeat_waits_for_an_unreachable_broker(shop, does_return, monkeypatch, caplog):
+    requeue, outage = _attempts.Attempt._requeue, [False, False]
+
+    async def requeue_after_outage(*args, **options):
+        return outage.pop() if outage else await requeue(*args, **options)
+
+    monkeypatch.setattr(_attempts.Attempt, "_requeue", requeue_after_outage)
+    monkeypatch.setattr(_attempts, "_REPEAT_RETRY_SECONDS", 0)
+    monkeypatch.setattr(_attempts, "_REPEAT_WAIT_SECONDS", 60 if does_return else 0)
+    shop.during_run = lambda: lose_key(shop)
+    shop.drain(shop.change("a"))
+    assert len(shop.runs) == (2 if does_return else 1)
+    assert ("could not be repeated" in caplog.text) != does_return
 
 
 def test_message_whose_runs_always_lose_their_key_is_repeated_once(shop):
