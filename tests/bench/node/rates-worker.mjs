@@ -1,5 +1,5 @@
 // A BullMQ publisher and worker for tests/bench/python/limits_rates.py.
-// The arguments are the settings as JSON, and `publish` or `work`.
+// The arguments are the settings as JSON, and `publish`, `others` or `work`.
 import { openSync, writeSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,6 +19,8 @@ const record = (kind, job = -1) =>
 const client = new Client(nodes, { nodeTimeoutMs: 1_000, connectTimeoutMs: 5_000 })
 const connection = { host: '127.0.0.1', port: settings.brokerPort }
 
+const keyOf = (number) => (number < settings.backlog ? 'customer' : 'small')
+
 async function work({ data }) {
   record('start', data.number)
   await sleep(settings.seconds * 1_000)
@@ -27,7 +29,7 @@ async function work({ data }) {
 
 function quorlockProcessor() {
   const rate = client.rate('api', limit, { perMs: per * 1_000 })
-  const locks = permits ? { key: () => 'customer', limit: permits } : {}
+  const locks = permits ? { key: (job) => keyOf(job.data.number), limit: permits } : {}
   return lockedProcessor(client, work, { rate, ...locks })
 }
 
@@ -53,11 +55,19 @@ function controlProcessor() {
 
 async function publish() {
   const queue = new Queue('rates', { connection })
-  for (let number = 0; number < settings.backlog; number++) {
-    if (permits) {
-      await addLocked(queue, client.once(`job:${number}`, 3_600_000), 'job', { number })
-    } else {
-      await queue.add('job', { number })
+  const send = (number) =>
+    permits || settings.others
+      ? addLocked(queue, client.once(`job:${keyOf(number)}:${number}`, 3_600_000), 'job', {
+          number,
+        })
+      : queue.add('job', { number })
+  if (process.argv[3] === 'publish') {
+    for (let number = 0; number < settings.backlog; number++) await send(number)
+  } else {
+    for (let other = 0; other < settings.others; other++) {
+      await sleep(2 * per * 1_000)
+      record('publish', settings.backlog + other)
+      await send(settings.backlog + other)
     }
   }
   await Promise.all([queue.close(), client.close()])
@@ -78,4 +88,4 @@ async function startWorker() {
   record('ready')
 }
 
-await (process.argv[3] === 'publish' ? publish() : startWorker())
+await (process.argv[3] === 'work' ? startWorker() : publish())

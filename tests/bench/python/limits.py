@@ -16,6 +16,7 @@ import limits_calls
 import limits_fairness
 import limits_fleet
 import limits_rates
+import limits_sharing
 from limits_fleet import BULLMQ, CELERY, LIMIT, Case, Event, Job
 
 # The customer and the duration in seconds of each job, in the order of publishing.
@@ -153,6 +154,18 @@ def measure_rates(batches: list[list[limits_rates.Case]]) -> bool:
     return is_correct
 
 
+def measure_sharing(cases: list[limits_sharing.Case]) -> bool:
+    """Prints the table of callers that share a rate. Returns false if a case broke a rule."""
+    is_correct = True
+    print(f"\n{limits_sharing.HEADER}", flush=True)
+    with ThreadPoolExecutor(len(cases)) as pool:
+        for case, events in zip(cases, pool.map(limits_sharing.run, cases), strict=True):
+            broken = limits_rates.violations(case.load, events)
+            print(limits_sharing.row(case, events, broken), flush=True)
+            is_correct &= not broken
+    return is_correct
+
+
 def main() -> None:
     """Runs the cases that the arguments select."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -173,8 +186,11 @@ def main() -> None:
         [case for case in batch if words <= set(case.title.split()) and case.backlog > case.limit]
         for batch in limits_rates.batches(arguments.backlog)
     ]
+    sharing = [
+        case for case in limits_sharing.cases(arguments.backlog) if words <= set(case.title.split())
+    ]
     has_calls = words <= set(limits_calls.TITLE.split())
-    if not any([cases, busy, fairness, *rates, has_calls]):
+    if not any([cases, busy, fairness, *rates, sharing, has_calls]):
         parser.error("no row contains all these words")
     is_correct = True
     with ThreadPoolExecutor(arguments.parallel) as pool:
@@ -198,6 +214,8 @@ def main() -> None:
             is_correct &= not broken
     if any(rates):
         is_correct &= measure_rates(rates)
+    if sharing:
+        is_correct &= measure_sharing(sharing)
     if has_calls:
         print(f"\n{limits_calls.HEADER}", *limits_calls.rows(arguments.backlog), sep="\n")
     sys.exit(0 if is_correct else 1)

@@ -15,11 +15,14 @@ import sys
 import tempfile
 import threading
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from limits_fleet import BULLMQ, CELERY, HERE, LIMIT, Event, wait_for
 from process_groups import process_group
 from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
 
 QUORLOCK, LIMITS, FLEXIBLE = "Quorlock", "limits", "rate-limiter-flexible"
 COMMANDS = {
@@ -52,6 +55,9 @@ class Case(NamedTuple):
     # Whether each job also needs a permit of one key, and has the ticket of a run-once lock.
     has_locks: bool = False
     has_jitter: bool = False
+    # The number of jobs that a second tenant publishes during the backlog, one every two periods.
+    # If there are any, each job has a ticket that names its tenant.
+    others: int = 0
 
     @property
     def title(self) -> str:
@@ -85,6 +91,26 @@ def batches(backlog: int) -> list[list[Case]]:
 
 
 def run(case: Case) -> list[Event]:
+    """Returns the events of a case when all its jobs have ended."""
+    with running(case) as fleet:
+        return fleet.finish()
+
+
+class Fleet(NamedTuple):
+    """The lock servers and the processes of a running case."""
+
+    jobs: int
+    nodes: list[str]
+    events: Path
+    processes: list[subprocess.Popen[bytes]]
+
+    def finish(self) -> list[Event]:
+        """Waits until all jobs have ended, and returns their events."""
+        return wait_for("end", self.jobs, self.events, self.processes)
+
+
+@contextlib.contextmanager
+def running(case: Case) -> Generator[Fleet]:
     """Publishes the backlog on the case's own servers, and then starts the workers."""
     with contextlib.ExitStack() as stack:
         broker, *nodes = stack.enter_context(Servers(4)).urls
@@ -97,6 +123,7 @@ def run(case: Case) -> list[Event]:
             "events": str(events),
             "peers": str(HERE.parents[2] / "target/rate-peers"),
             "backlog": case.backlog,
+            "others": case.others,
             "slots": SLOTS,
             "seconds": JOB_SECONDS,
             "limit": case.limit,
@@ -115,7 +142,9 @@ def run(case: Case) -> list[Event]:
                     for _ in range(WORKERS)
                 ]
                 wait_for("ready", WORKERS, events, workers)
-            return wait_for("end", case.backlog, events, workers)
+            if case.others:
+                subprocess.run([*command, "others"], stdout=output, stderr=output, check=True)
+            yield Fleet(case.backlog + case.others, nodes, events, workers)
         except (RuntimeError, subprocess.CalledProcessError) as error:
             raise RuntimeError(f"{error}. Output of the workers:\n{log.read_text()}") from None
 
@@ -123,7 +152,7 @@ def run(case: Case) -> list[Event]:
 def violations(case: Case, events: list[Event]) -> list[str]:
     """Returns the broken rules. No rule depends on the speed of the machine."""
     started = sorted(event.job for event in events if event.kind == "start")
-    return ["a job did not run exactly once"] * (started != list(range(case.backlog)))
+    return ["a job did not run exactly once"] * (started != list(range(case.backlog + case.others)))
 
 
 def most_starts(starts: list[float], per: float) -> int:

@@ -1,6 +1,6 @@
 """A Celery publisher and prefork worker for ``limits_rates.py``.
 
-The arguments are the settings as JSON, and ``publish`` or ``work``.
+The arguments are the settings as JSON, and ``publish``, ``others`` or ``work``.
 """
 
 from __future__ import annotations
@@ -34,10 +34,15 @@ def work(number: int) -> None:
     record("end", number)
 
 
+def key_of(number: int) -> str:
+    """Returns the key of a job's tenant."""
+    return "customer" if number < SETTINGS["backlog"] else "small"
+
+
 def quorlock_task(app: Celery, client: Client) -> Any:
     """Returns the task with Quorlock's rate."""
     rate = client.rate("api", SETTINGS["limit"], per=SETTINGS["per"])
-    locks = {"key": "customer", "limit": SETTINGS["permits"]} if SETTINGS["permits"] else {}
+    locks = {"key": key_of, "limit": SETTINGS["permits"]} if SETTINGS["permits"] else {}
     return app.task(work, name="job", base=locked_task(client, rate=rate, **locks))
 
 
@@ -64,21 +69,32 @@ def control_task(app: Celery) -> Any:
 
 
 def publish(task: Any, client: Client) -> None:
-    """Publishes the backlog."""
-    for number in range(SETTINGS["backlog"]):
-        if SETTINGS["permits"]:
-            task.lock_and_apply(client.once(f"job:{number}", retention=3600), args=(number,))
+    """Publishes the backlog, or the small tenant's jobs."""
+
+    def send(number: int) -> None:
+        if SETTINGS["permits"] or SETTINGS["others"]:
+            lock = client.once(f"job:{key_of(number)}:{number}", retention=3600)
+            task.lock_and_apply(lock, args=(number,))
         else:
             task.delay(number)
 
+    if sys.argv[2] == "publish":
+        for number in range(SETTINGS["backlog"]):
+            send(number)
+        return
+    for other in range(SETTINGS["others"]):
+        time.sleep(2 * SETTINGS["per"])
+        record("publish", SETTINGS["backlog"] + other)
+        send(SETTINGS["backlog"] + other)
+
 
 def main() -> None:
-    """Publishes the backlog, or runs the worker until it is killed."""
+    """Publishes jobs, or runs the worker until it is killed."""
     client = Client(SETTINGS["nodes"], node_timeout=1, connect_timeout=5)
     app = Celery(broker=f"redis://127.0.0.1:{SETTINGS['brokerPort']}")
     app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
     task = control_task(app) if SETTINGS["isControl"] else quorlock_task(app, client)
-    if sys.argv[2] == "publish":
+    if sys.argv[2] != "work":
         with client:
             publish(task, client)
         return
