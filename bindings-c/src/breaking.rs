@@ -147,6 +147,8 @@ pub unsafe extern "C" fn quorlock_break_options_init(
 /// queue as a ticket becomes free immediately. The call blocks until the lock is free, for up to
 /// `wait_ms`.
 ///
+/// Unless `options` select a holder or a slot, the call also ends the pause of each rate called `name`.
+///
 /// `QUORLOCK_OK` does not mean that the lock is free: check the report's `outcome`. With `force`, also
 /// log the report's `warning`.
 ///

@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 202;
+pub(crate) const ABI_VERSION: u32 = 203;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -793,7 +793,7 @@ pub struct CBreakInfo {
     pub resource: *const c_char,
     /// What happened:
     ///
-    /// - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already have
+    /// - `freed`: the holders no longer block the lock, or a pause has ended. A waiter may already have
     ///   acquired it.
     /// - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
     /// - `not_held`: no holder matched, and nothing was changed.
@@ -808,7 +808,8 @@ pub struct CBreakInfo {
     pub remaining_ms: i64,
     /// A warning that the lock may now have two holders. NULL unless keys were deleted by force.
     pub warning: *const c_char,
-    /// True if the call has ended the pause of a run-once job whose worker had died twice in a row.
+    /// True if the call has ended the pause of a rate, or of a run-once job whose worker had died twice in
+    /// a row.
     pub pause_ended: bool,
 }
 

@@ -107,6 +107,32 @@ pub unsafe extern "C" fn quorlock_rate_acquire_async(
     })
 }
 
+/// Starts `quorlock_rate_pause` without blocking.
+/// The completion's `done` field is true if a majority of nodes has confirmed the pause.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_rate_pause_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    limit: u64,
+    per_ms: u64,
+    duration_ms: u64,
+    canceller: *const CancellerHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
+        let name = unsafe { read_str("name", name) }?;
+        let rate = rate(client, name, limit, per_ms)?;
+        let duration = engine::pause_from_ms("duration_ms", duration_ms as f64)?;
+        call.with_subject("pause", name)
+            .cancellable(Canceller::of(canceller)?)?
+            .start(|| rate.start_pause(duration), checked)
+    })
+}
+
 /// Starts `quorlock_client_health` without blocking.
 /// The result is in the completion's `health` field.
 ///

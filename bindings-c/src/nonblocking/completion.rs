@@ -50,7 +50,8 @@ pub struct Completion {
     /// The reason for the loss, from `quorlock_guard_wait_lost_async`.
     pub loss: Loss,
     /// Whether the job is done, from an `_is_done_async` function. From
-    /// `quorlock_once_forget_async`, whether the job was done before the call.
+    /// `quorlock_once_forget_async`, whether the job was done before the call. From
+    /// `quorlock_rate_pause_async`, whether the pause was confirmed.
     pub done: bool,
     /// Whether all calls and releases finished in time, from `quorlock_client_close_async`.
     pub finished: bool,

@@ -104,6 +104,32 @@ static void an_async_call_shares_the_rate_and_can_be_cancelled(void) {
     OK(quorlock_client_free(client));
 }
 
+static void a_pause_allows_no_start(void) {
+    quorlock_client *client = connect_with(NULL);
+    bool confirmed = false;
+    expect_invalid("duration_ms", quorlock_rate_pause(client, "c:rate:pause", 9, 1000, 25 * HOUR_MS, NULL, &confirmed));
+    expect_invalid("duration_ms", quorlock_rate_pause(client, "c:rate:pause", 9, 1000, QUORLOCK_UNSET, NULL, &confirmed));
+    expect_invalid("confirmed_out", quorlock_rate_pause(client, "c:rate:pause", 9, 1000, HOUR_MS, NULL, NULL));
+    OK(quorlock_rate_acquire(client, "c:rate:pause", 9, 1000, PATIENCE_MS, NULL));
+    OK(quorlock_rate_pause(client, "c:rate:pause", 9, 1000, HOUR_MS, NULL, &confirmed));
+    CHECK(confirmed);
+    EXPECT(QUORLOCK_TIMEOUT, quorlock_rate_acquire(client, "c:rate:pause", 9, 1000, PATIENCE_MS, NULL));
+    OK(quorlock_client_free(client));
+}
+
+static void an_async_pause_reports_its_confirmation(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    quorlock_queue *queue;
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_rate_pause_async(client, "c:rate:async-pause", 9, 1000, HOUR_MS, NULL, queue, queue));
+    OK(quorlock_queue_next(queue, PATIENCE_MS, &done));
+    CHECK(done.status == QUORLOCK_OK && done.done);
+    EXPECT(QUORLOCK_TIMEOUT, quorlock_rate_acquire(client, "c:rate:async-pause", 9, 1000, PATIENCE_MS, NULL));
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_client_free(client));
+}
+
 int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(a_rate_allows_its_limit_and_holds_no_lock),
@@ -113,6 +139,8 @@ int main(int argc, char **argv) {
         TEST(invalid_numbers_are_neither_truncated_nor_defaults),
         TEST(a_closed_client_allows_no_start),
         TEST(an_async_call_shares_the_rate_and_can_be_cancelled),
+        TEST(a_pause_allows_no_start),
+        TEST(an_async_pause_reports_its_confirmation),
     };
     return RUN(tests);
 }

@@ -78,9 +78,7 @@ fn render(report: &BreakReport, arguments: &Break) -> String {
             "not held, so nothing was changed. Check the name and --key-prefix with `quorlock ls`"
                 .to_owned()
         }
-        (BreakOutcome::Freed, _) if report.holders.is_empty() => {
-            "the job is no longer paused".to_owned()
-        }
+        (BreakOutcome::Freed, _) if report.holders.is_empty() => "no longer paused".to_owned(),
         (BreakOutcome::Freed, _) if arguments.force => "deleted".to_owned(),
         (BreakOutcome::Freed, _) => "broken and freed".to_owned(),
         (_, Some(remaining)) => format!(
@@ -91,7 +89,7 @@ fn render(report: &BreakReport, arguments: &Break) -> String {
     };
     let holders: String = report.holders.iter().map(holder_line).collect();
     let pause = match report.pause_ended && !report.holders.is_empty() {
-        true => ". The job is no longer paused",
+        true => ". It is no longer paused",
         false => "",
     };
     format!(

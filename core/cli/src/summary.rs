@@ -66,7 +66,16 @@ pub(crate) fn summary(all: &FullInspection) -> String {
 /// Describes how much of a rate is in use.
 fn rate(rate: &RateUse) -> String {
     let per = humantime::format_duration(rate.per);
-    format!("rate of {} per {per} with {} used", rate.limit, rate.starts)
+    let pause = rate.pause.map_or_else(String::new, |left| {
+        format!(
+            ", paused for another {} (`quorlock break` ends the pause)",
+            format_short(left)
+        )
+    });
+    format!(
+        "rate of {} per {per} with {} used{pause}",
+        rate.limit, rate.starts
+    )
 }
 
 /// Explains why the mutex could not be acquired. Locks of other kinds do not block it.

@@ -119,6 +119,7 @@ impl Client {
     /// A holder loses the lock at its next renewal, with [`Loss::Broken`](crate::Loss::Broken). The lock becomes free
     /// when that holder releases its guard, or else when its lease would have expired. A lock that waits in a job queue
     /// as a ticket is freed immediately. The call covers the mutex, the read/write lock and the semaphore of that name.
+    /// Unless `options` select a holder or a slot, it also ends the [pause](crate::Rate::pause) of each rate with that name.
     ///
     /// Breaking a lock does not stop its holder. A holder that hangs can still write later, so protect the data with
     /// [fencing tokens](crate::Guard::fencing_token).
@@ -134,7 +135,8 @@ impl Client {
     /// # Errors
     /// * `InvalidArgument` if an argument is invalid, if a holder has more time left than [`BreakOptions::wait`], or if
     ///   another program wrote the key. Nothing is changed.
-    /// * `QuorumUnavailable` if too few nodes responded. It is safe to try again.
+    /// * `QuorumUnavailable` if too few nodes responded, or if any node did not confirm the end of a rate's pause. It is
+    ///   safe to try again.
     /// * `Timeout` if the lock still has 1,000 or more readers after the wait. Some readers may have been broken.
     /// * `Closed` if the client is closed.
     pub async fn break_lock(

@@ -122,7 +122,7 @@ report! {
         pub resource: String,
         /// What happened:
         ///
-        /// - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already have acquired it.
+        /// - `freed`: the holders no longer block the lock, or a pause has ended. A waiter may already have acquired it.
         /// - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
         /// - `not_held`: no holder matched, and nothing was changed.
         pub outcome: BreakOutcome,
@@ -132,7 +132,7 @@ report! {
         pub remaining: Option<Duration>,
         /// A warning that the lock may now have two holders. `None` unless keys were deleted by force.
         pub warning: Option<String>,
-        /// True if the call has ended the pause of a run-once job whose worker had died twice in a row.
+        /// True if the call has ended the pause of a rate, or of a run-once job whose worker had died twice in a row.
         pub pause_ended: bool,
     }
 }

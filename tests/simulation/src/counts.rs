@@ -74,6 +74,7 @@ counts! {
     Requeued = "jobs requeued for their turn",
     HintDamaged = "turn hints damaged",
     RateGranted = "starts granted by a rate",
+    RatePaused = "pauses of a rate",
     RateRequeued = "jobs requeued for their rate",
     Published = "jobs published",
     Duplicate = "publications reported as duplicates",

@@ -90,10 +90,7 @@ fn free_queued_and_break_end_pauses_and_report_them() {
         1
     );
     let broken = output(&server.url(), &["break", "other:queued", "--reason=fixed"]);
-    assert!(
-        broken.contains("freed. The job is no longer paused"),
-        "{broken}"
-    );
+    assert!(broken.contains("freed. It is no longer paused"), "{broken}");
     assert!(paused(&server).is_empty());
 }
 

@@ -203,10 +203,10 @@ async fn running_job_whose_lock_has_expired_can_still_be_recorded() {
 async fn unlocked_job_counts_as_running() {
     let (worker, _) = clients();
     let rate = worker.rate("api", 5, HOUR);
-    rate.start_for_job("a", false, true).await.expect("open");
+    rate.start_for_job("a", "", true, None).await.expect("open");
     worker.count_unlocked_job(true);
     let (started, closing) = (Instant::now(), start_closing(&worker).await);
-    let rejected = rate.start_for_job("b", false, true).await;
+    let rejected = rate.start_for_job("b", "", true, None).await;
     assert_eq!(rejected.expect_err("closing").kind(), ErrorKind::Closed);
     let step = begin(&worker, "step").await.expect("is part of the job");
     step.complete().await.expect("held");

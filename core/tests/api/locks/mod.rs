@@ -5,5 +5,8 @@ mod lock_types;
 mod multi;
 mod mutex;
 mod rate;
+mod rate_line;
+mod rate_load;
+mod rate_pause;
 mod rwlock;
 mod semaphore;

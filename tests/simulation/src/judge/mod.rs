@@ -102,7 +102,7 @@ pub enum Oracle {
     Forget,
     /// A job that keeps killing its workers is paused, and no other job is.
     Pause,
-    /// No period contains more starts than the limit of a rate, and its callers get their turns.
+    /// No period contains more starts than the limit of a rate, a pause contains none, and callers get their turns.
     Rate,
 }
 
@@ -165,6 +165,8 @@ pub(crate) struct Judge {
     pub(crate) queue: QueueLog,
     /// When each call that a rate has granted began.
     pub(crate) rate_calls: Vec<u64>,
+    /// When each pause of the rate was confirmed, and the time until which it must last.
+    pub(crate) rate_pauses: Vec<(u64, u64)>,
     pub(crate) publishing: Publishing,
     /// When each client last cancelled a call.
     pub(crate) cancelled_at: BTreeMap<usize, u64>,
@@ -206,6 +208,7 @@ impl Judge {
             firings: Firings::default(),
             queue: QueueLog::default(),
             rate_calls: Vec::new(),
+            rate_pauses: Vec::new(),
             publishing: Publishing::default(),
             cancelled_at: BTreeMap::new(),
             closing: BTreeSet::new(),

@@ -8,6 +8,8 @@ use crate::scenario::{Scenario, Workload};
 pub struct RateScenario {
     /// The period, as a percentage of the TTL.
     pub ttl_percent: Span,
+    /// How many of 1,000 steps begin with a pause of up to one period.
+    pub pauses: u64,
 }
 
 impl Scenario {
@@ -16,6 +18,7 @@ impl Scenario {
         Scenario {
             workload: Workload::Rate(RateScenario {
                 ttl_percent: (30, 400),
+                pauses: 80,
             }),
             nodes: (1, 5),
             users: (4, 10),
@@ -31,11 +34,24 @@ impl Scenario {
         }
     }
 
+    /// Callers pause their rate in many steps, on three servers.
+    pub fn paused_rates() -> Self {
+        Scenario {
+            workload: Workload::Rate(RateScenario {
+                ttl_percent: (30, 400),
+                pauses: 400,
+            }),
+            nodes: (3, 3),
+            ..Scenario::rates()
+        }
+    }
+
     /// Three servers also lose data. The restart guard outlasts the period.
     pub fn restarting_rates() -> Self {
         Scenario {
             workload: Workload::Rate(RateScenario {
                 ttl_percent: (30, 95),
+                pauses: 80,
             }),
             nodes: (3, 3),
             data_losses: (1, 4),
@@ -56,6 +72,7 @@ impl Scenario {
         Scenario {
             workload: Workload::Rate(RateScenario {
                 ttl_percent: (300, 1000),
+                pauses: 80,
             }),
             data_losses: (1, 1),
             twin_losses: 0,
