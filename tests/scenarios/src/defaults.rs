@@ -24,7 +24,9 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
             &["client", "resource", "guard"]
         }
         "adopt" | "handle" => &["client", "guard"],
-        "inspect" | "break_lock" | "is_done" | "forget" | "acquire_rate" => &["client", "resource"],
+        "inspect" | "break_lock" | "is_done" | "forget" | "acquire_rate" | "pause_rate" => {
+            &["client", "resource"]
+        }
         "elect" => &["client", "resource", "election"],
         "won" => &["election", "guard"],
         "is_leader" | "leader" | "resign" | "drop_election" => &["election"],

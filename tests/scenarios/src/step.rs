@@ -136,7 +136,7 @@ pub(crate) enum Nodes {
 }
 
 /// The request fields that a scenario may set. Parsing rejects unknown fields.
-const REQUEST_FIELDS: [&str; 30] = [
+const REQUEST_FIELDS: [&str; 31] = [
     "client",
     "nodes",
     "options",
@@ -146,6 +146,7 @@ const REQUEST_FIELDS: [&str; 30] = [
     "permits",
     "limit",
     "per_ms",
+    "duration_ms",
     "retention_ms",
     "due_ms",
     "window_ms",

@@ -201,6 +201,7 @@ quorlock_status call(const json *request, quorlock_canceller *canceller, buffer 
         { "locks", list_locks },        { "break_lock", break_lock },   { "forget", forget },
         { "publish", publish },         { "publish_guard", publish_guard },
         { "handle", handle },           { "acquire_rate", acquire_rate },
+        { "pause_rate", pause_rate },
     };
     call_of now = { request, canceller, out, false };
     const char *name = string_of(request, "do", &now.wrong);

@@ -46,6 +46,7 @@ quorlock_status begin_limited(call_of *call);
 
 /* Rates (rates.c). */
 quorlock_status acquire_rate(call_of *call);
+quorlock_status pause_rate(call_of *call);
 
 /* Publishing and handling jobs (publishing.c). */
 quorlock_status publish(call_of *call);

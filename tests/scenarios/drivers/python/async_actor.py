@@ -98,6 +98,10 @@ class AsyncActor:
         rate = wire.rate(self._clients[request["client"]], request)
         await rate.acquire(wait=wire.seconds(request.get("wait_ms")))
 
+    async def _do_pause_rate(self, request: dict[str, Any]) -> Any:
+        rate = wire.rate(self._clients[request["client"]], request)
+        return await rate.pause(wire.seconds(request["duration_ms"]))
+
     async def _do_adopt(self, request: dict[str, Any]) -> Any:
         client = self._clients[request["client"]]
         adopting = client.adopt(
