@@ -578,7 +578,12 @@ impl<'a> Interpreter<'a, '_> {
                 );
             }
             _ if self.at(from + 3).is_truthy() => {
-                let position = (0..text.len()).find(|at| text[*at..].starts_with(pattern));
+                let first = self.at(from + 2).number().unwrap_or(1.0);
+                if first < 1.0 {
+                    return runtime_error("string.find supports only a positive start");
+                }
+                let mut starts = first as usize - 1..text.len();
+                let position = starts.find(|at| text[*at..].starts_with(pattern));
                 values.extend(position.map(|position| Value::Number(position as f64 + 1.0)));
             }
             _ => return runtime_error("string.find supports only plain searches"),

@@ -235,6 +235,10 @@ fn texts_and_patterns() {
         ("return {string.match('f0-9', '^[a-f][%d-]+$')}", "{'f0-9'}"),
         ("return {string.gsub('a,b,c', ',', '--')}", "{'a--b--c' 2}"),
         (
+            "return {string.find('a;b;', ';', 3, true), string.find('a;', ';', 3, true) == nil}",
+            "{4 1}",
+        ),
+        (
             "return {string.find('a.b', '.', 1, true), string.find('ab', 'c', 1, true) == nil}",
             "{2 1}",
         ),
