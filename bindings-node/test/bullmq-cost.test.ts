@@ -169,7 +169,7 @@ test('a run-once job costs a fixed number of commands, scripts and bytes', async
   const scripts = sent.filter(isBrokerScript)
   // The claim's ZADD of the fencing counter does not mention the job, so it is not counted.
   assert.equal(toLocks.length, 10)
-  assert.equal(sum(toLocks.map(({ inScript }) => inScript)), 28)
+  assert.equal(sum(toLocks.map(({ inScript }) => inScript)), 25)
   // These find a lost job, save the job's record and delete that record.
   assert.equal(scripts.length, 3)
   // The broker's bytes include the command that adds the job.
