@@ -17,6 +17,7 @@ mod random;
 mod read_many;
 mod run_history;
 mod rwlock;
+mod shortcuts;
 mod step;
 mod target;
 mod turns;
