@@ -51,7 +51,7 @@ def _loopback(row: Row) -> Row:
 
 def _network(row: Row) -> Row:
     contenders = (*row.contenders, FENCED)
-    return replace(row, contenders=contenders, round_trip_ms=1, target=Target(QUORLOCK, PLAIN, 0.96))
+    return replace(row, contenders=contenders, round_trip_ms=1)
 
 
 def _instant(row: Row) -> Row:
