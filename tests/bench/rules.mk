@@ -17,7 +17,8 @@ export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
 $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
 
-BENCHMARKS := bench-engine bench-node bench-python bench-c bench-jobs bench-limits bench-fleet bench-repair bench-billing
+BENCHMARKS := bench-engine bench-node bench-python bench-c bench-jobs bench-limits bench-fleet bench-repair bench-billing \
+	bench-server-load
 $(BENCHMARKS): export QUORLOCK_LONG := 1
 
 # Benchmarks ignore installed servers, so that their results stay comparable. Only bench-engine also measures Redis.
@@ -129,6 +130,11 @@ checks: check-bench-merging
 .PHONY: check-bench-merging
 check-bench-merging: build-python $(PYTHON_TOOLS)
 	$(IN_PYTHON) MYPYPATH=../tests/services mypy --cache-dir ../target/mypy-bench-merging ../tests/bench/merging.py
+
+# It counts the server's instructions, so it needs neither an optimized build nor idle cores.
+.PHONY: bench-server-load
+bench-server-load: build-python $(PYTHON_LIBRARIES) $(NODE_MODULES) ## Count the server's instructions for a free lock and a merged job; needs Valgrind
+	PYTHONPATH=tests/support/python .venv/bin/python3 tests/bench/compare/server_load.py
 
 # The wheel includes the command, e.g. make bench-repair ARGS="--servers 5 --rounds 1".
 .PHONY: bench-repair
