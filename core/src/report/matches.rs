@@ -21,8 +21,6 @@ const READS_MAX: usize = 256;
 pub struct Matches<T> {
     /// The matches, sorted by name.
     pub found: Vec<T>,
-    /// The locks of versions that write no ticket notes. Each may be a queued ticket or a running holder.
-    pub undecided: Vec<String>,
     /// True if the search has omitted names because it had reached its limit.
     pub has_more: bool,
 }
@@ -68,7 +66,6 @@ pub(crate) async fn find_done(
     let names = scanned.locks.into_iter();
     Ok(Matches {
         found: names.map(|keys| keys.name().to_owned()).collect(),
-        undecided: Vec::new(),
         has_more: scanned.has_more,
     })
 }
@@ -84,7 +81,6 @@ pub(crate) async fn find_queued(
     check_scanned(nodes, &scanned.faults)?;
     let mut matches = Matches {
         found: Vec::new(),
-        undecided: Vec::new(),
         has_more: scanned.has_more,
     };
     let mut seen = BTreeSet::new();
@@ -92,12 +88,8 @@ pub(crate) async fn find_queued(
         stream::iter(scanned.locks).map(|lock| read_tickets(nodes, lock, &scanned.crash_records));
     let mut reads = reads.buffered(READS_MAX);
     while let Some(read) = reads.next().await {
-        let (lock, tickets, is_undecided) = read?;
-        if is_undecided {
-            matches.undecided.push(lock.name().to_owned());
-        }
         // A ticket is found once for each of its names or permits.
-        for queued in tickets {
+        for queued in read? {
             if (queued.ticket.as_ref()).is_none_or(|ticket| seen.insert(ticket.token.clone())) {
                 matches.found.push(queued);
             }
@@ -106,12 +98,12 @@ pub(crate) async fn find_queued(
     Ok(matches)
 }
 
-/// Returns `lock` with its tickets, and whether it has a holder that may be a ticket without a note.
+/// Returns the tickets of `lock`.
 async fn read_tickets(
     nodes: &NodeSet,
     lock: Keys,
     crash_records: &BTreeSet<String>,
-) -> Result<(Keys, Vec<QueuedTicket>, bool)> {
+) -> Result<Vec<QueuedTicket>> {
     let settings = &nodes.env.settings;
     let limit = settings.node_timeout(settings.ttl);
     let reading = read_lock(nodes, &lock, limit.max(settings.connect_timeout)).await;
@@ -120,13 +112,9 @@ async fn read_tickets(
         let error = Error::new(ErrorKind::QuorumUnavailable, message);
         return Err(error.with_outcomes(failures(reading.outcomes)));
     }
-    let (mut tickets, mut is_undecided) = (Vec::new(), false);
-    let now = nodes.env.clock.wall_micros();
+    let mut tickets = Vec::new();
     for holder in &reading.holders {
         let ticket = holder.ticket(nodes).await;
-        // Owner tokens have had a time for as long as tickets have had notes.
-        let is_old = holder.owner().is_some_and(|owner| owner.age(now).is_none());
-        is_undecided |= ticket.is_none() && is_old && holder.notice().is_none();
         // A key that the ticket's worker has missed on a minority blocks no publisher.
         let has_worker = reading.holders.iter().any(|other| {
             lock.is_mutex() && !other.is(holder) && other.entries.len() >= nodes.quorum()
@@ -144,6 +132,5 @@ async fn read_tickets(
         lock: lock.clone(),
         is_paused,
     };
-    let tickets = tickets.into_iter().map(queued).collect();
-    Ok((lock, tickets, is_undecided))
+    Ok(tickets.into_iter().map(queued).collect())
 }

@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
             matches.map_err(|error| Failure::from(error).replace_flag("PREFIX", "--prefix"))?;
         let names = matches.found.iter().map(Named::name);
         let preview = confirm::preview(self.words, prefix, self.key_prefix, names);
-        if prefix.contains('*') && matches.found.is_empty() && matches.undecided.is_empty() {
+        if prefix.contains('*') && matches.found.is_empty() {
             return Err(Failure::new(exit::USAGE, preview).into());
         }
         output::log(&preview);

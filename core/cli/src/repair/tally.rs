@@ -12,9 +12,6 @@ const LISTED_MAX: usize = 100;
 /// A run starts no more changes after this many in a row have found too few nodes.
 const OUTAGE_FAILURES: usize = 100;
 
-const UNDECIDED: &str = "an older version of Quorlock holds the lock, and does not mark its tickets. If the job is not \
-                         running, use `quorlock break`";
-
 /// The words that differ between the subcommands.
 pub(super) struct Words {
     pub(super) verb: &'static str,
@@ -45,8 +42,6 @@ pub(super) struct Tally {
     unchanged: usize,
     failed: usize,
     pauses_ended: usize,
-    /// The number of failures that another run cannot change either.
-    undecided: usize,
     has_more: bool,
     results: Vec<NameResult>,
     /// The lowest exit code of a failure. An invalid argument or a missing quorum is more urgent than a held lock.
@@ -86,7 +81,6 @@ impl Tally {
             unchanged: 0,
             failed: 0,
             pauses_ended: 0,
-            undecided: 0,
             has_more: false,
             results: Vec::new(),
             failure_code: None,
@@ -99,18 +93,9 @@ impl Tally {
         (self.has_names, self.total) = (true, count);
     }
 
-    /// Prepares for the result of a scan. The locks that the scan could not classify count as failures.
+    /// Prepares for the result of a scan.
     pub(super) fn expect_matches<T>(&mut self, matches: &Matches<T>) {
-        self.undecided = matches.undecided.len();
-        self.total = matches.found.len() + self.undecided;
-        self.has_more = matches.has_more;
-        for name in &matches.undecided {
-            self.add_failure(
-                usize::MAX,
-                name.clone(),
-                &Failure::new(exit::NAMES_LEFT, UNDECIDED),
-            );
-        }
+        (self.total, self.has_more) = (matches.found.len(), matches.has_more);
     }
 
     /// Records the result of changing `name`, which has this `position` among all names.
@@ -246,7 +231,7 @@ impl Tally {
         if self.has_more {
             parts.push("and more names match than one run can change".to_owned());
         }
-        let advice = match self.left() > self.undecided || self.has_more {
+        let advice = match self.left() > 0 || self.has_more {
             true => ". Run the command again for the remaining names",
             false => "",
         };
