@@ -6,7 +6,6 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from quorlock import Client
-from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.rq import enqueue_locked, enqueue_locked_many, give_back, locked_job
 from redis import Redis
 from rq import Queue
@@ -37,18 +36,6 @@ def queued(queue: Queue, name: str) -> Job:
     return job
 
 
-def queued_by_earlier_release(queue: Queue, name: str) -> Job:
-    def send(ticket: Any) -> Job:
-        job = queue.enqueue(work, meta={FIELD: ticket.encode()})
-        queue.connection.set(f"rq:quorlock_ticket:{job.id}", ticket.encode())
-        queue.connection.set(f"rq:quorlock_ticket_holder:{name}", job.id)
-        return job
-
-    guard = client.once(name, 3600).begin()
-    assert guard is not None
-    return guard.publish(send, ticket_ttl=600)
-
-
 def under_an_acl(queue: Queue) -> None:
     for again in (publish, publish_in_bulk):
         job = queued(queue, again.__name__)
@@ -61,33 +48,6 @@ def under_an_acl(queue: Queue) -> None:
     assert piped is not None
     assert give_back(queue, client, piped)
     assert not give_back(queue, client, "unknown")
-
-
-def with_keys_of_an_earlier_release(queue: Queue) -> None:
-    assert give_back(queue, client, queued_by_earlier_release(queue, "given back"))
-    for again in (publish, publish_in_bulk):
-        name = again.__name__
-        # Each release leaves an outdated key for the other one.
-        for make in (queued, queued_by_earlier_release, queued):
-            job = make(queue, name)
-            assert again(queue, name) is None
-            job.delete()
-            replacement = again(queue, name)
-            assert replacement is not None
-            assert give_back(queue, client, replacement)
-    # A worker of an earlier release has stored the ticket of a retry.
-    job = queued_by_earlier_release(queue, "retried")
-    outdated = queued(queue, "outdated")
-    assert give_back(queue, client, outdated)
-    queue.connection.set(f"shop:quorlock_ticket:{job.id}", outdated.meta[FIELD])
-    assert give_back(queue, client, job)
-
-
-def with_an_application_without_a_prefix(queue: Queue) -> None:
-    job = queued_by_earlier_release(queue, "shared")
-    queue.connection.rename(job.key, f"rq:job:{job.id}")
-    assert publish(queue, "shared") is None
-    assert publish_in_bulk(queue, "shared") is None
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The RQ adapter stores its keys under `RQ_KEY_PREFIX`, and reads the keys of earlier releases."""
+"""The RQ adapter stores its keys under `RQ_KEY_PREFIX`."""
 
 from __future__ import annotations
 
@@ -29,11 +29,3 @@ def test_a_user_needs_only_the_keys_of_the_prefix() -> None:
         admin.acl_setuser("shop", enabled=True, nopass=True, commands=["+@all"], keys=["shop:*"])
         run("under_an_acl", servers.urls[0].replace("://", "://shop:unused@"))
         assert admin.exists("shop:quorlock_ticket_holder:piped")
-
-
-@pytest.mark.parametrize(
-    "scenario", ["with_keys_of_an_earlier_release", "with_an_application_without_a_prefix"]
-)
-def test_keys_without_the_prefix(scenario: str) -> None:
-    with Servers(1) as servers:
-        run(scenario, servers.urls[0])
