@@ -29,6 +29,8 @@ UNACKNOWLEDGED_MAX_SECONDS = 900.0
 
 # The engine's turn numbers are unsigned 64-bit integers.
 _TURN_END = 2**64
+# The engine treats this number as no place in the line.
+NO_TURN = 0
 
 # Forked workers and applications that seed `random` must not draw the same delays.
 _random = random.SystemRandom()
@@ -40,6 +42,11 @@ class Turn(NamedTuple):
     number: int
     delay: float
     """Seconds until the job should return to a worker."""
+
+
+def plain_delay(seconds: float) -> Turn:
+    """Returns a delay without a place in the line. The requeued job stores `NO_TURN`."""
+    return Turn(NO_TURN, seconds)
 
 
 class _Backoff:
