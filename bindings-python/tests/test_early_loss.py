@@ -24,7 +24,7 @@ from quorlock import (
     Ticket,
 )
 from quorlock.compat.redis import Lock
-from quorlock.integrations._jobs import FIELD
+from quorlock.integrations._rules._jobs import FIELD
 from quorlock.integrations.dramatiq import QuorlockMiddleware
 from servers import Servers
 

@@ -1,4 +1,4 @@
-"""`publish_many` on both clients. `integrations/test_publishing_many.py` covers the queue adapters."""
+"""`publish_many` on both clients. `integrations/rules/test_publishing_many.py` covers the adapters."""
 
 from __future__ import annotations
 

@@ -140,7 +140,8 @@ def add_python() -> None:
         ]
         directives += [
             f"::: quorlock.{package}.{file.stem}\n    options: {{show_root_full_path: true}}"
-            for file in sorted((PYTHON / "quorlock" / package).glob("[!_]*.py"))
+            for file in sorted((PYTHON / "quorlock" / package).glob("[!_.]*"))
+            if file.suffix == ".py" or (file / "__init__.py").exists()
         ]
         write(package, title, directives)
     write(

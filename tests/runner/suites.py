@@ -36,7 +36,8 @@ SLOW = (
     "scenarios",
     "tests/servers/faults",
     "test_demo",
-    "integrations/test_job_",
+    *(f"integrations/for_{queue}/test_job_" for queue in ("arq", "celery", "dramatiq", "rq")),
+    "integrations/rules/test_job_",
     "test_vanished_lock",
     "test_setup",
 )

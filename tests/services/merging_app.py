@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import redis
 from quorlock import Client
-from quorlock.integrations import _merging
+from quorlock.integrations._rules import _merging
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -20,7 +20,7 @@ from quorlock import (
     LeaseLostError,
     LockContendedError,
 )
-from quorlock.integrations._jobs import FIELD
+from quorlock.integrations._rules._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from pages import blocks
 from polling import wait_until
 from process_groups import process_group
 from processes import ROOT, TIMEOUT
-from quorlock.integrations._celery_rabbitmq import warn_if_blocking
+from quorlock.integrations.celery._rabbitmq import warn_if_blocking
 from test_rabbitmq import rabbitmq
 
 if TYPE_CHECKING:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quorlock import Guard
-from quorlock.integrations._acquiring import acquire, run_blocking
-from quorlock.integrations._jobs import Delivery
+from quorlock.integrations._rules._acquiring import acquire, run_blocking
+from quorlock.integrations._rules._jobs import Delivery
 
 if TYPE_CHECKING:
     from quorlock import Client
-    from quorlock.integrations._jobs import Policy
-    from quorlock.integrations._keys import Key
+    from quorlock.integrations._rules._jobs import Policy
+    from quorlock.integrations._rules._keys import Key
 
 
 def adopt_ticket(

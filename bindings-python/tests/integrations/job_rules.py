@@ -28,7 +28,7 @@ from quorlock import (
     Ticket,
 )
 from quorlock._operations._base_guard import Holding
-from quorlock.integrations._rates import RateLine
+from quorlock.integrations._rules._rates import RateLine
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator

@@ -7,8 +7,8 @@ from typing import Any, override
 from unittest import mock
 
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
-from quorlock.integrations import _rq_waiting
 from quorlock.integrations import rq as adapter
+from quorlock.integrations.rq import _waiting
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
 
@@ -47,7 +47,7 @@ class QueueActor(Actor):
         self.queue = Queue(connection=self.redis)
         actor = self
         # The scheduler's lock would not survive a restart of the broker.
-        mock.patch.object(_rq_waiting, "_has_scheduler", return_value=self.has_scheduler).start()
+        mock.patch.object(_waiting, "_has_scheduler", return_value=self.has_scheduler).start()
         if not self.is_plain:
             self.client = self.new_client()
             self.client.health()

@@ -1,6 +1,6 @@
 """Locks for queued jobs: `celery`, `rq`, `arq` and `dramatiq`.
 
-Each module requires its queue library. A job gets its lock in one of two ways:
+Each adapter requires its queue library. A job gets its lock in one of two ways:
 
 * **When it is published.** The publisher acquires the lock and stores a *ticket* in the job. The worker
   adopts the ticket, renews the lock while the job runs, and releases it at the end.

@@ -20,8 +20,8 @@ from django_celery_beat import schedulers
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._runtime._events import logger
 from quorlock.errors import LockTimeoutError, excerpt
-from quorlock.integrations._celery_beat import client_of
-from quorlock.integrations._celery_entries import send_entry
+from quorlock.integrations.celery._beat import client_of
+from quorlock.integrations.celery._entries import send_entry
 
 if TYPE_CHECKING:
     from quorlock.election import Election
