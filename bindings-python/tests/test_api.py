@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import importlib
 import inspect
+from annotationlib import Format
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ForwardRef
+from typing import TYPE_CHECKING, Any, ForwardRef, get_type_hints, is_typeddict
 
 import pytest
 import quorlock
@@ -128,25 +129,62 @@ def _class(name: str, thing: type) -> list[str]:
     return [f"class {name}({bases})", *(f"    {_described(member, thing)}" for member in members)]
 
 
+def _signature(function: Any) -> inspect.Signature:
+    """Returns the signature with its annotations as they are written in the source."""
+    signature = inspect.signature(function, annotation_format=Format.STRING)
+    # The `__init__` of a dataclass has no source.
+    is_generated = function.__code__.co_filename == "<string>"
+    return signature.replace(return_annotation=None) if is_generated else signature
+
+
 def _described(name: str, kind: type | ModuleType) -> str:
     member = inspect.getattr_static(kind, name, None)
-    annotation = getattr(kind, "__annotations__", {}).get(name)
+    as_written = Format.VALUE if is_typeddict(kind) else Format.STRING
+    annotation = inspect.get_annotations(kind, format=as_written).get(name)
     if isinstance(annotation, ForwardRef):
         # Its repr differs between Python versions.
         annotation = f"ForwardRef({annotation.__forward_arg__!r}, module={kind.__module__!r})"
     if isinstance(member, property):
-        returned = inspect.signature(member.fget).return_annotation if member.fget else "?"
+        returned = _signature(member.fget).return_annotation if member.fget else "?"
         return f"{name}: {returned}"
     function = getattr(member, "__func__", member)
     if inspect.isfunction(function):
         call = "async def" if inspect.iscoroutinefunction(function) else "def"
-        return f"{call} {name}{inspect.signature(function)}"
+        return f"{call} {name}{_signature(function)}"
     return f"{name}: {annotation or type(member).__name__}"
 
 
 def test_the_api_is_as_written_down() -> None:
     # To renew it after a wanted change: python tests/test_api.py
     assert described() == SNAPSHOT.read_text()
+
+
+@pytest.mark.parametrize("path", ["quorlock", *MODULES])
+def test_type_hints_of_public_functions_can_be_resolved(path: str) -> None:
+    module = importlib.import_module(path)
+    members = {name: getattr(module, name) for name in module.__all__}
+    for name, kind in list(members.items()):
+        if inspect.isclass(kind):
+            is_made = name in MADE or kind.__module__ in MODULES
+            own = {key: value for key, value in public(kind).items() if is_made or key != "__init__"}
+            members |= {f"{name}.{key}": value for key, value in own.items()}
+    resolved, failed = 0, []
+    for name, member in members.items():
+        function = member.fget if isinstance(member, property) else getattr(member, "__func__", member)
+        if inspect.isfunction(function) and function.__module__.startswith("quorlock"):
+            try:
+                get_type_hints(function)
+                resolved += 1
+            except NameError as error:
+                failed.append(f"{name}: {error}")
+    assert failed == []
+    assert resolved > 0
+
+
+@pytest.mark.parametrize("name", ["celery.LockedTask", "dramatiq.NotLockedError"])
+def test_stored_classes_have_their_public_module(name: str) -> None:
+    module, _, kind = f"quorlock.integrations.{name}".rpartition(".")
+    assert getattr(importlib.import_module(module), kind).__module__ == module
 
 
 def test_everything_public_says_what_it_does() -> None:

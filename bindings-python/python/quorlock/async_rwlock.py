@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from quorlock._quorlock import NativeLock
 from quorlock.async_lock import AsyncLock
+from quorlock.reports import Mode
 
 if TYPE_CHECKING:
-    from quorlock._quorlock import NativeLock
     from quorlock.async_client import AsyncClient
-    from quorlock.reports import Mode
 
 __all__ = ["AsyncModeLock", "AsyncRwLock"]
 

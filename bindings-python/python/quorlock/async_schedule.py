@@ -6,25 +6,23 @@ import contextlib
 import functools
 import inspect
 import time
+from collections.abc import Awaitable, Callable
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock._completion._outcomes import outcome_of
 from quorlock._holding import _scopes
+from quorlock._quorlock import NativeFiring, NativeGuard
 from quorlock._results._deferred_results import hold_for
 from quorlock._runtime._stopping import Stop, Stopped
 from quorlock._schedules import _firings, _scheduled_calls
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
-from quorlock.options import callback_of, flag_of
+from quorlock.options import Span, callback_of, flag_of
 from quorlock.schedule_run import ScheduleRun
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from datetime import datetime
-
-    from quorlock._quorlock import NativeFiring, NativeGuard
     from quorlock.async_client import AsyncClient
-    from quorlock.options import Span
 
 __all__ = ["AsyncSchedule"]
 

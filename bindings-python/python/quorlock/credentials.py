@@ -1,7 +1,5 @@
 """Rotating credentials: the types for a client's `credentials` function, and its caller."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
@@ -9,18 +7,14 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from datetime import timedelta
+from typing import Any, TypeAlias
 
 from quorlock._environment._platform import can_run_threads
+from quorlock._quorlock import NativeAsked
 from quorlock.errors import InvalidArgumentError, invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-    from datetime import timedelta
-
-    from quorlock._quorlock import NativeAsked
 
 __all__ = ["Credentials", "CredentialsRequest"]
 

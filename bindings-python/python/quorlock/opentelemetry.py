@@ -4,11 +4,10 @@ This module uses only the OpenTelemetry API. Your application configures the SDK
 docs/operations/metrics.md.
 """
 
-from __future__ import annotations
-
 import threading
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from quorlock._arguments._mistakes import warn_of_old_version
@@ -16,6 +15,8 @@ from quorlock._quorlock import __version__
 from quorlock._runtime._process import flush_events
 from quorlock._telemetry import _metrics
 from quorlock._telemetry._instrumentation import Instrumentation
+from quorlock.async_client import AsyncClient
+from quorlock.client import Client
 from quorlock.errors import invalid
 
 try:
@@ -29,12 +30,6 @@ except ModuleNotFoundError:
     ) from None
 
 from quorlock._telemetry._spans import LockTracer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.async_client import AsyncClient
-    from quorlock.client import Client
 
 __all__ = ["Instrumentation", "instrument"]
 

@@ -3,12 +3,11 @@
 See docs/operations/metrics.md for the metrics, and for servers with several worker processes.
 """
 
-from __future__ import annotations
-
 import _thread
 import os
 import time
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Callable
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from quorlock._arguments._mistakes import warn_of_old_version
@@ -16,6 +15,8 @@ from quorlock._runtime._events import suppress_metric_errors
 from quorlock._runtime._process import flush_events
 from quorlock._telemetry import _metrics
 from quorlock._telemetry._instrumentation import Instrumentation
+from quorlock.async_client import AsyncClient
+from quorlock.client import Client
 from quorlock.errors import invalid
 
 try:
@@ -26,12 +27,6 @@ except ModuleNotFoundError:
         "Install it with: pip install 'quorlock[prometheus]'",
         name="prometheus_client",
     ) from None
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.async_client import AsyncClient
-    from quorlock.client import Client
 
 __all__ = ["Instrumentation", "instrument"]
 

@@ -1,7 +1,5 @@
 """The outcome of one job of a bulk call."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Generic, Literal, TypeVar
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from quorlock._quorlock import NativeLock
 from quorlock.lock import Lock
+from quorlock.reports import Mode
 
 if TYPE_CHECKING:
-    from quorlock._quorlock import NativeLock
     from quorlock.client import Client
-    from quorlock.reports import Mode
 
 __all__ = ["ModeLock", "RwLock"]
 

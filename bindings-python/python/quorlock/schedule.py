@@ -5,25 +5,23 @@ from __future__ import annotations
 import contextlib
 import functools
 import time
+from collections.abc import Callable
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock._completion._outcomes import outcome_of
 from quorlock._holding import _scopes
+from quorlock._quorlock import NativeFiring, NativeGuard
 from quorlock._results._deferred_results import hold_for
 from quorlock._runtime._stopping import Stop, Stopped
 from quorlock._schedules import _firings, _scheduled_calls
 from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
-from quorlock.options import callback_of, flag_of
+from quorlock.options import Span, callback_of, flag_of
 from quorlock.schedule_run import ScheduleRun
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from datetime import datetime
-
-    from quorlock._quorlock import NativeFiring, NativeGuard
     from quorlock.client import Client
-    from quorlock.options import Span
 
 __all__ = ["Schedule"]
 

@@ -1,7 +1,5 @@
 """The record of one run of a schedule."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Literal

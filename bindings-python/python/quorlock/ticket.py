@@ -1,7 +1,5 @@
 """Tickets, which pass a held lock to another process inside a job."""
 
-from __future__ import annotations
-
 from typing import Any, final
 
 from quorlock._quorlock import NativeTicket

@@ -1,17 +1,13 @@
 """Checks of the functions that `locked` and `using` decorate."""
 
-from __future__ import annotations
-
 import inspect
+from collections.abc import Callable
 from types import FunctionType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._arguments._keys import wrapped_by
 from quorlock._arguments._registrations import registration_of
 from quorlock.errors import invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 __all__: list[str] = []
 

@@ -5,25 +5,19 @@ such as sets and default `repr` strings are therefore rejected. So are missing v
 `None`, which would make unrelated calls share one lock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import difflib
 import inspect
 import re
 import string
+from collections.abc import Callable, Iterator, Sequence
 from types import MethodType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._arguments._mistakes import warn_of_placeholder, warn_of_shifted_arguments
 from quorlock._arguments._signature import signature_of
 from quorlock._arguments._wrappers import inserted_by
-from quorlock.errors import excerpt, invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from quorlock.errors import InvalidArgumentError
+from quorlock.errors import InvalidArgumentError, excerpt, invalid
 
 __all__: list[str] = []
 

@@ -3,17 +3,13 @@
 The warnings are logged, because `warnings.warn` would stop a working program under `-W error`.
 """
 
-from __future__ import annotations
-
 import logging
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import Any
 
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock.errors import excerpt
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 __all__: list[str] = []
 

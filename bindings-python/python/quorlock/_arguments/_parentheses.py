@@ -1,7 +1,5 @@
 """Reports a decorator factory that is applied without parentheses."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any, TypeVar, cast

@@ -5,8 +5,6 @@ Python evaluates annotations on first access, which `inspect.signature` triggers
 and can raise other errors or run imports.
 """
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from functools import partial

@@ -4,20 +4,14 @@ Signatures cannot show this. `wrapper(self, *args)` looks the same whether it ca
 `function(self, *args)` or `function(self, session, *args)`.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import functools
 import inspect
 import linecache
 import tokenize
-from types import FunctionType, MethodType
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import CodeType
+from collections.abc import Callable
+from types import CodeType, FunctionType, MethodType
 
 __all__: list[str] = []
 

@@ -6,13 +6,13 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._bulk._rows import Job, Rows
+from quorlock._quorlock import NativeGuard
 from quorlock.async_guard import AsyncGuard
+from quorlock.options import Span
 
 if TYPE_CHECKING:
-    from quorlock._bulk._rows import Job, Rows
-    from quorlock._quorlock import NativeGuard
     from quorlock.async_client import AsyncClient
-    from quorlock.options import Span
 
 # Each concurrent send usually needs its own connection to the broker.
 WINDOW = 32

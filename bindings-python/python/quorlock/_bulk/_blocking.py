@@ -14,18 +14,17 @@ from collections import deque
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
-from quorlock._bulk._rows import NotSent
+from quorlock._bulk._rows import Job, NotSent, Rows
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._environment._platform import can_run_threads
 from quorlock._operations._sending import warn_of_short_ticket
+from quorlock._quorlock import NativeCall, NativeGuard
 from quorlock.errors import ForkedProcessError, QuorlockError, excerpt, invalid
 from quorlock.guard import Guard
+from quorlock.options import Span
 
 if TYPE_CHECKING:
-    from quorlock._bulk._rows import Job, Rows
-    from quorlock._quorlock import NativeCall, NativeGuard
     from quorlock.client import Client
-    from quorlock.options import Span
 
 WINDOW_MAX = 64
 

@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterable, Iterable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from quorlock._operations._sending import check_send, naming_ticket_ttl
-from quorlock._quorlock import seconds_of
+from quorlock._quorlock import NativeCall, NativeGuard, seconds_of
 from quorlock.async_lock import AsyncMutex
 from quorlock.async_once import AsyncOnce
 from quorlock.errors import PublishError, QuorlockError, excerpt, invalid
 from quorlock.lock import Mutex
 from quorlock.once import Once
+from quorlock.options import Span
 from quorlock.publish_result import PublishResult
+from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
-
-    from quorlock._quorlock import NativeCall, NativeGuard, _BulkRow
-    from quorlock.options import Span
-    from quorlock.ticket import Ticket
+    from quorlock._quorlock import _BulkRow
 
 RowLock: TypeAlias = Mutex | Once | AsyncMutex | AsyncOnce
 

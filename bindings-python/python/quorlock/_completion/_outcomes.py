@@ -1,7 +1,5 @@
 """Determines the outcome of a scheduled job that ended with an exception."""
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import signal

@@ -3,8 +3,6 @@
 The libraries are looked up in `sys.modules`, so programs that do not use them never import them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
@@ -12,13 +10,10 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
-from quorlock._quorlock import NativeBridge
+from quorlock._quorlock import NativeBridge, NativeCall
 from quorlock.errors import ForkedProcessError
-
-if TYPE_CHECKING:
-    from quorlock._quorlock import NativeCall
 
 WaitReadable: TypeAlias = Callable[[int], object]
 

@@ -1,17 +1,12 @@
 """The differences between platforms: fork hooks, threads, and how an event loop watches a bridge."""
 
-from __future__ import annotations
-
+import asyncio
 import os
 import sys
+from collections.abc import Callable
 from contextvars import Context
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-    from quorlock._quorlock import NativeBridge
+from quorlock._quorlock import NativeBridge
 
 
 def can_run_threads() -> bool:

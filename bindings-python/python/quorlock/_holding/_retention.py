@@ -1,7 +1,5 @@
 """Keeps a guard's lock after its block has ended, until the work that it started has finished."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

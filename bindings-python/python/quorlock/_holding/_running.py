@@ -3,8 +3,6 @@
 Types are tested with `type()`. `isinstance` would evaluate lazy proxies and accept mocks.
 """
 
-from __future__ import annotations
-
 import asyncio.subprocess
 import concurrent.futures
 import contextlib
@@ -14,13 +12,11 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import Any, TypeAlias, cast
 
 from quorlock._completion._outcomes import outcome_of
 from quorlock._environment._greenlets import park_if_forked
-
-if TYPE_CHECKING:
-    from quorlock._holding._retention import Hold
+from quorlock._holding._retention import Hold
 
 __all__: list[str] = []
 

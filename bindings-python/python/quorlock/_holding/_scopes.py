@@ -3,18 +3,13 @@
 The scopes form a stack in a context variable, so each thread and task has its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
-from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterator
+from contextvars import ContextVar, Token
+from typing import Any, NamedTuple
 
 from quorlock._holding._running import Baseline
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from contextvars import Token
 
 
 class Scope(NamedTuple):

@@ -4,16 +4,12 @@ Threads and tasks can share one lock object, and `__exit__` receives no referenc
 guard is therefore recorded with the frame and the thread or task that entered the block.
 """
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from collections.abc import Callable
+from types import FrameType
+from typing import Any, TypeAlias, TypeVar
 
 from quorlock.errors import InvalidArgumentError, invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import FrameType
 
 __all__ = ["Entered", "enter", "leave"]
 

@@ -1,18 +1,11 @@
 """The methods of `Client` that inspect and repair locks and nodes."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from quorlock._operations._breaking import report_break
 from quorlock._runtime._blocking import _Blocking
-from quorlock.reports import Health, Inspection, Listing, Stats
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from quorlock.options import Span
-    from quorlock.reports import BreakReport
+from quorlock.options import Span
+from quorlock.reports import BreakReport, Health, Inspection, Listing, Stats
 
 __all__ = ["_Administration"]
 

@@ -1,7 +1,5 @@
 """Converts the result of `break_lock` for both clients."""
 
-from __future__ import annotations
-
 import warnings
 from typing import Any
 

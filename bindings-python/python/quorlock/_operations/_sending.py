@@ -1,21 +1,14 @@
 """Checks and messages that the `publish` methods of locks and guards share."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
-from typing import TYPE_CHECKING
+from collections.abc import Generator
 
 from quorlock._holding._running import is_pending_or_failed
 from quorlock._results._parts import parts_of
 from quorlock._results._unstarted import reject_unstarted
 from quorlock._runtime._events import logger
-from quorlock.errors import InvalidArgumentError, invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-
-    from quorlock.errors import QuorlockError
+from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 
 _warned: set[str] = set()
 

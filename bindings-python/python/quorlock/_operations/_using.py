@@ -6,6 +6,8 @@ import asyncio
 import functools
 import inspect
 import threading
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._arguments._functions import calls_as, reject_task
@@ -17,9 +19,6 @@ from quorlock.errors import invalid
 from quorlock.options import flag_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-    from types import TracebackType
-
     from quorlock.async_guard import AsyncGuard
     from quorlock.guard import Guard
 

@@ -1,15 +1,11 @@
 """Classifies the connection arguments of redis-py and valkey-py, and rejects unsupported ones."""
 
-from __future__ import annotations
-
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from quorlock._arguments._signature import signature_of
 from quorlock.errors import ConfigError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 __all__: list[str] = []
 

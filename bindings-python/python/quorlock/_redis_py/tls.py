@@ -1,18 +1,14 @@
 """Translates the `ssl_*` arguments of redis-py and valkey-py into the engine's TLS options."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._redis_py.arguments import unsupported
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 __all__: list[str] = []
 

@@ -3,23 +3,17 @@
 The age of a generator cannot be determined, so it may be shared. Only the wrapper expires.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import weakref
-from collections.abc import AsyncGenerator, Generator
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator
+from typing import Any
 
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._holding import _holders, _scopes
+from quorlock._holding._retention import Hold
 from quorlock._runtime._events import logger
 from quorlock.errors import NotHeldError, QuorlockError
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Coroutine
-
-    from quorlock._holding._retention import Hold
 
 __all__: list[str] = []
 

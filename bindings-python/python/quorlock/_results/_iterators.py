@@ -1,7 +1,5 @@
 """Decides whether reading an iterator runs code that the locked function has deferred."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 from collections.abc import Generator

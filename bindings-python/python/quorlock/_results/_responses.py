@@ -4,15 +4,11 @@ After a disconnect, Starlette and Django do not close the wrapper of the respons
 would be renewed until the garbage collector finds the response. Flask closes the wrapper itself.
 """
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncGenerator
+from typing import Any
 
 from quorlock._results._generators import LockedAsyncGenerator, LockedGenerator
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
 
 __all__: list[str] = []
 

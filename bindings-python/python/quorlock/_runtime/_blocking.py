@@ -1,24 +1,18 @@
 """Runs the engine's calls for the blocking client."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._environment._greenlets import until_readable, wait_cooperatively, with_check
 from quorlock._environment._platform import can_run_threads
+from quorlock._quorlock import NativeBridge, NativeCall
+from quorlock._runtime._events import Reporter
 from quorlock._runtime._loop import blocked_loops
-from quorlock._runtime._process import _Closable, inbox
+from quorlock._runtime._process import Inbox, _Closable, inbox
+from quorlock._runtime._stopping import Stop
 from quorlock.errors import InvalidArgumentError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock._quorlock import NativeBridge, NativeCall
-    from quorlock._runtime._events import Reporter
-    from quorlock._runtime._process import Inbox
-    from quorlock._runtime._stopping import Stop
 
 __all__ = ["_Blocking"]
 

@@ -1,13 +1,9 @@
 """Lets an async method start its work when it is called, before it is awaited."""
 
-from __future__ import annotations
-
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any, TypeVar, cast
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar, cast
 
 __all__: list[str] = []
 

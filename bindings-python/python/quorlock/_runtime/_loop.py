@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 from weakref import ref
@@ -12,11 +13,9 @@ from weakref import ref
 from quorlock._environment._platform import after_fork, watch
 from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
 from quorlock._runtime._events import dispatch
+from quorlock._runtime._stopping import Stop
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from quorlock._runtime._stopping import Stop
     from quorlock._telemetry._spans import LockTracer
 
 _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."

@@ -12,24 +12,26 @@ import contextlib
 import os
 import threading
 import time
+from collections.abc import Callable
 from contextvars import Context
 from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
 from quorlock import _quorlock
-from quorlock._environment._greenlets import park_if_forked, until_readable, wait_in_process
+from quorlock._environment._greenlets import (
+    WaitReadable,
+    park_if_forked,
+    until_readable,
+    wait_in_process,
+)
 from quorlock._environment._platform import after_fork
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
-from quorlock._quorlock import NativeBridge
+from quorlock._quorlock import NativeBridge, NativeCall, NativeClient
 from quorlock._runtime._events import all_metrics, dispatch, suppress_metric_errors
 from quorlock._runtime._stopping import ClientStop
 from quorlock.errors import QuorlockError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock._environment._greenlets import WaitReadable
-    from quorlock._quorlock import NativeCall, NativeClient
     from quorlock._telemetry._spans import LockTracer
 
 # The maximum waits at interpreter exit: for locks to be released, for the callback thread, and for

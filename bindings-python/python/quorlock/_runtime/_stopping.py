@@ -1,18 +1,13 @@
 """Stops the calls of schedules that have not started their job, so that a replica can exit."""
 
-from __future__ import annotations
-
+import asyncio
 import contextlib
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-    from quorlock._quorlock import NativeClient
+from quorlock._quorlock import NativeClient
 
 __all__: list[str] = []
 

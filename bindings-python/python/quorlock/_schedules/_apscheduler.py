@@ -4,15 +4,11 @@ APScheduler 3 passes neither the trigger nor the planned time to a job. Every ex
 from a function in `apscheduler.executors.base`, which has both as local variables.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-if TYPE_CHECKING:
-    from types import FrameType
+from types import FrameType
+from typing import Any, NamedTuple
 
 __all__: list[str] = []
 

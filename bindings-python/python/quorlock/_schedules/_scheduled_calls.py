@@ -4,21 +4,17 @@ The request is passed in a context variable. The call can thus go through the us
 its bound `self` and outer decorators, and the decorated function stays a plain, picklable function.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
+from collections.abc import Generator
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from quorlock._arguments._keys import wrapped_by
 from quorlock._arguments._signature import signature_of
 from quorlock._runtime._events import logger
 from quorlock.errors import invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 __all__: list[str] = []
 

@@ -1,11 +1,6 @@
 """The result of `instrument` in `quorlock.prometheus` and `quorlock.opentelemetry`."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 class Instrumentation:

@@ -3,14 +3,13 @@
 The names and labels are those of the engine, which defines them in `core/src/report/events.rs`.
 """
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import os
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from typing import Any, Literal, get_args
 from weakref import WeakSet, ref
 
 from quorlock._environment._platform import can_run_threads
@@ -20,12 +19,7 @@ from quorlock._runtime._process import flush_events, inbox
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
 from quorlock.errors import invalid
-from quorlock.reports import LossReason
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.reports import Event, Stats
+from quorlock.reports import Event, LossReason, Stats
 
 GROUPS_MAX = 100
 OTHER_GROUP = "other"

@@ -12,8 +12,6 @@ therefore migrate one process at a time. `docs/guides/migrating-from-redis-py.md
 and `docs/reference/drop-in-locks.md` lists the supported settings.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import Any
 

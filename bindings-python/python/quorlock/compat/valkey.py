@@ -3,8 +3,6 @@
 Add `lock_class=Lock`, or `lock_class=AsyncLock` with `valkey.asyncio`. redis-py is not needed.
 """
 
-from __future__ import annotations
-
 import valkey.asyncio.lock
 import valkey.lock
 from valkey.exceptions import LockNotOwnedError

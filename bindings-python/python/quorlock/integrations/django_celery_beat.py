@@ -7,11 +7,9 @@ before it loads the scheduler.
 # pyright: basic
 # Celery, Django and django-celery-beat have incomplete type information.
 
-from __future__ import annotations
-
 import math
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery.beat import SchedulingError
 from django.db import DatabaseError, InterfaceError
@@ -19,13 +17,11 @@ from django_celery_beat import schedulers
 
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._runtime._events import logger
+from quorlock.election import Election
 from quorlock.errors import LockTimeoutError, excerpt
+from quorlock.guard import Guard
 from quorlock.integrations.celery._beat import client_of
 from quorlock.integrations.celery._entries import send_entry
-
-if TYPE_CHECKING:
-    from quorlock.election import Election
-    from quorlock.guard import Guard
 
 __all__ = ["DatabaseScheduler"]
 

@@ -4,48 +4,42 @@ The rules are written once, as coroutines. With a blocking client they never sus
 `run_blocking` runs them without an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
 import time
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, overload
+from typing import Any, NoReturn, TypeAlias, TypeVar, overload
 from weakref import WeakKeyDictionary
 
 from quorlock._option_types import DEFAULT_TTL_SECONDS
-from quorlock._quorlock import seconds_of, verdict_of
+from quorlock._quorlock import NativeGuard, seconds_of, verdict_of
 from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock
 from quorlock.async_once import AsyncOnce
+from quorlock.client import Client
 from quorlock.errors import ClientClosedError, LockContendedError, NotHeldError, QuorlockError, invalid
 from quorlock.guard import Guard
 from quorlock.integrations._rules._jobs import (
     FIELD,
     POSTPONED,
+    Delivery,
     JobDone,
     JobRejected,
     JobSkipped,
     LockHeld,
+    Policy,
 )
-from quorlock.integrations._rules._keys import Extent
+from quorlock.integrations._rules._keys import AnyClient, Extent, Key
 from quorlock.integrations._rules._pairs import pair
 from quorlock.integrations._rules._requeue import Turn
+from quorlock.lock import Lock
 from quorlock.once import Once
+from quorlock.reports import Inspection
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
-
-    from quorlock._quorlock import NativeGuard
-    from quorlock.client import Client
-    from quorlock.integrations._rules._jobs import Delivery, Policy
-    from quorlock.integrations._rules._keys import AnyClient, Key
-    from quorlock.lock import Lock
-    from quorlock.reports import Inspection
 
 T = TypeVar("T")
 

@@ -1,15 +1,10 @@
 """The rule for a job whose work the database has already recorded. See `Guard.fence`."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from types import TracebackType
 
 from quorlock._holding import _scopes
 from quorlock.errors import AlreadyDoneError
 from quorlock.integrations._rules._pairs import once_names
-
-if TYPE_CHECKING:
-    from types import TracebackType
 
 
 class SkipIfDone:

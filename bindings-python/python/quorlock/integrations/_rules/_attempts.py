@@ -1,15 +1,14 @@
 """One attempt of a queued job in a worker: how it starts, and how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
 import math
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar, cast
+from typing import Any, ClassVar, Generic, NamedTuple, TypeVar, cast
 
 from quorlock._holding._closing import UnlockedJob
 from quorlock._option_types import TTL_MAX_SECONDS
@@ -28,6 +27,7 @@ from quorlock.integrations._rules._acquiring import (
     run_blocking,
     settled,
 )
+from quorlock.integrations._rules._follow_ups import FollowUp
 from quorlock.integrations._rules._jobs import (
     FIELD,
     FIRST_TTL,
@@ -36,14 +36,20 @@ from quorlock.integrations._rules._jobs import (
     REQUEUES,
     TRIED,
     TURN,
+    Delivery,
+    Fields,
     JobDone,
     JobRejected,
     LockHeld,
+    Policy,
     inspect_returned,
     job_scope,
 )
+from quorlock.integrations._rules._keys import AnyClient, Key
+from quorlock.integrations._rules._merging import Request
 from quorlock.integrations._rules._pairs import abandon_key_lock, once_record_time
 from quorlock.integrations._rules._rates import (
+    AnyRate,
     RateLine,
     RateRefused,
     Timing,
@@ -53,6 +59,7 @@ from quorlock.integrations._rules._rates import (
 )
 from quorlock.integrations._rules._requeue import (
     FIRST_SECONDS,
+    Turn,
     first_step,
     requeue_count,
     requeue_delay,
@@ -60,16 +67,6 @@ from quorlock.integrations._rules._requeue import (
     worker_pause,
 )
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
-
-    from quorlock.integrations._rules._follow_ups import FollowUp
-    from quorlock.integrations._rules._jobs import Delivery, Fields, Policy
-    from quorlock.integrations._rules._keys import AnyClient, Key
-    from quorlock.integrations._rules._merging import Request
-    from quorlock.integrations._rules._rates import AnyRate
-    from quorlock.integrations._rules._requeue import Turn
 
 G = TypeVar("G", Guard, AsyncGuard)
 T = TypeVar("T")

@@ -1,11 +1,10 @@
 """Locks and rates for job functions that are called directly, and cannot be requeued."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import traceback
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from collections.abc import Awaitable, Callable, Generator
+from typing import Any, TypeVar, cast
 
 from quorlock._arguments._mistakes import warn_of_bare_guard
 from quorlock._holding import _holders, _scopes
@@ -14,7 +13,8 @@ from quorlock._results._deferred_results import follow
 from quorlock._runtime._loop import blocked_loops
 from quorlock.async_guard import AsyncGuard
 from quorlock.client import Client
-from quorlock.integrations._rules._acquiring import acquire, run_blocking
+from quorlock.guard import Guard
+from quorlock.integrations._rules._acquiring import AnyGuard, acquire, run_blocking
 from quorlock.integrations._rules._jobs import (
     Delivery,
     JobRejected,
@@ -22,19 +22,12 @@ from quorlock.integrations._rules._jobs import (
     inspect_returned,
     job_scope,
 )
+from quorlock.integrations._rules._keys import Key
 from quorlock.integrations._rules._pairs import covers
-from quorlock.integrations._rules._rates import count_call
+from quorlock.integrations._rules._rates import AnyRate, count_call
 from quorlock.rate import Rate
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Generator
-
-    from quorlock.guard import Guard
-    from quorlock.integrations._rules._acquiring import AnyGuard
-    from quorlock.integrations._rules._keys import Key
-    from quorlock.integrations._rules._rates import AnyRate
-
-    _OnSkip = Callable[[JobRejected], object] | None
+_OnSkip = Callable[[JobRejected], object] | None
 
 T = TypeVar("T")
 

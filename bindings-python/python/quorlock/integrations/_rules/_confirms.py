@@ -8,15 +8,11 @@ Other brokers reply to every write.
 # pyright: basic
 # The type information of the queue libraries is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator
+from typing import Any
 from weakref import WeakSet
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 # Limits the rate at which a task repeats while its broker rejects the retry.
 _REJECTED_PAUSE_SECONDS = 1.0

@@ -4,16 +4,16 @@ A duplicate delivery of a completed job is requeued while the first delivery is 
 follow-up. After a crash, that takes up to one TTL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._runtime._events import logger
+from quorlock.client import Client
 from quorlock.errors import (
     AlreadyDoneError,
     ConfigError,
@@ -22,16 +22,10 @@ from quorlock.errors import (
     NotHeldError,
     QuorlockError,
 )
+from quorlock.guard import Guard
 from quorlock.integrations._rules._acquiring import run_blocking, write_record
-from quorlock.integrations._rules._jobs import FIELD, JobDone, JobSkipped
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.client import Client
-    from quorlock.guard import Guard
-    from quorlock.integrations._rules._jobs import JobRejected
-    from quorlock.once import Once
+from quorlock.integrations._rules._jobs import FIELD, JobDone, JobRejected, JobSkipped
+from quorlock.once import Once
 
 # A delivery that has waited for the job's lock starts while the completing worker is still writing.
 _POLLS, _POLL_SECONDS = 10, 0.05

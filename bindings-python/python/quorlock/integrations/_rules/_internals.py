@@ -1,7 +1,5 @@
 """Checks the private parts of a queue library that an adapter reads because no public hook exists."""
 
-from __future__ import annotations
-
 import inspect
 
 from quorlock.errors import ConfigError

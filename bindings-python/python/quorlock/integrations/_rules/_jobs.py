@@ -4,32 +4,26 @@ A ticket is the string in a job that lets a worker take over (adopt) the publish
 contain the field names defined here, so the names must never change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time
+from collections.abc import Generator
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from types import FunctionType
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from quorlock._holding import _scopes
 from quorlock._option_types import REDELIVERY_MAX_SECONDS
 from quorlock._results._deferred_results import hold_for
 from quorlock.async_client import AsyncClient
+from quorlock.async_guard import AsyncGuard
 from quorlock.client import Client
 from quorlock.errors import NotHeldError, invalid
+from quorlock.guard import Guard
 from quorlock.integrations._rules._requeue import BACKOFF, RetryTtl, Turn, check_delay, takes_turns
-from quorlock.options import check_key_limit, flag_of
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-
-    from quorlock.async_guard import AsyncGuard
-    from quorlock.guard import Guard
-    from quorlock.options import Span
-    from quorlock.ticket import Ticket
+from quorlock.options import Span, check_key_limit, flag_of
+from quorlock.ticket import Ticket
 
 WhenHeld: TypeAlias = Literal["retry", "skip", "wait", "fail"]
 Expired: TypeAlias = Literal["relock", "fail", "skip"]

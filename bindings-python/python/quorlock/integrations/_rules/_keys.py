@@ -1,11 +1,10 @@
 """The lock that a job's `key` option produces, and how it relates to a guard or a ticket."""
 
-from __future__ import annotations
-
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
+from quorlock._quorlock import NativeGuard
 from quorlock.async_client import AsyncClient
 from quorlock.async_lock import AsyncLock
 from quorlock.async_once import AsyncOnce
@@ -15,12 +14,7 @@ from quorlock.lock import Lock
 from quorlock.locked import Locking
 from quorlock.once import Once
 from quorlock.semaphore import Semaphore
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from quorlock._quorlock import NativeGuard
-    from quorlock.ticket import Ticket
+from quorlock.ticket import Ticket
 
 AnyClient: TypeAlias = Client | AsyncClient
 Key: TypeAlias = Lock | Once | AsyncLock | AsyncOnce

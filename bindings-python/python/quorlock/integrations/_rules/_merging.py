@@ -7,20 +7,30 @@ is newer. Only then is the message skipped, so a crash or an error can only caus
 A message with a newer equal message is a *spare*. It is needed only if the newer message is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from quorlock._quorlock import seconds_of
+from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
-from quorlock.integrations._rules._acquiring import abandon_guard, acquire, mark_own
-from quorlock.integrations._rules._jobs import STAMP, WAITED, JobMerged, JobRejected, LockHeld
+from quorlock.integrations._rules._acquiring import AnyGuard, abandon_guard, acquire, mark_own
+from quorlock.integrations._rules._jobs import (
+    STAMP,
+    WAITED,
+    Delivery,
+    Fields,
+    JobMerged,
+    JobRejected,
+    LockHeld,
+    Policy,
+)
+from quorlock.integrations._rules._keys import Key
 from quorlock.integrations._rules._requeue import (
     NO_TURN,
     UNACKNOWLEDGED_MAX_SECONDS,
@@ -29,16 +39,7 @@ from quorlock.integrations._rules._requeue import (
     takes_turns,
 )
 from quorlock.lock import Mutex
-from quorlock.options import flag_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.client import Client
-    from quorlock.integrations._rules._acquiring import AnyGuard
-    from quorlock.integrations._rules._jobs import Delivery, Fields, Policy
-    from quorlock.integrations._rules._keys import Key
-    from quorlock.options import Span
+from quorlock.options import Span, flag_of
 
 # Only the newest message of a key polls, so it can poll often. It slows down during a long run.
 _POLL_SECONDS, _POLLS_PER_SECOND_OF_DELAY = 1.0, 30

@@ -1,15 +1,11 @@
 """Warns of a job whose publisher put the ticket in a field that the adapter does not read."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Iterable, Mapping
+from typing import Any, cast
 
 from quorlock._runtime._events import logger
 from quorlock.errors import InvalidArgumentError, excerpt
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 # Bounds the cost for a job with large arguments.
 _VALUES_MAX = 64

@@ -10,23 +10,17 @@ run-once lock, and records both as done. If the key belongs to another client ob
 releases the ticket and records only the key.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Callable
+from types import TracebackType
+from typing import Any, cast
 
 from quorlock._holding._retention import end_span
+from quorlock._operations._base_guard import Holding
+from quorlock._quorlock import NativeBridge, NativeCall, NativeClient, NativeFence, NativeGuard
 from quorlock.async_guard import AsyncGuard
 from quorlock.guard import Guard
-from quorlock.integrations._rules._keys import Extent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import TracebackType
-
-    from quorlock._operations._base_guard import Holding
-    from quorlock._quorlock import NativeBridge, NativeCall, NativeClient, NativeFence, NativeGuard
-    from quorlock.integrations._rules._keys import Key
-    from quorlock.options import Span
+from quorlock.integrations._rules._keys import Extent, Key
+from quorlock.options import Span
 
 
 def pair(adopted: Guard | AsyncGuard, keyed: Guard | AsyncGuard) -> Guard | AsyncGuard:

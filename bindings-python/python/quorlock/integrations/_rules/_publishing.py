@@ -4,32 +4,26 @@ The broker gets the job first, and the lock counts as queued only afterwards. A 
 between therefore never leaves a lock that claims a job which does not exist.
 """
 
-from __future__ import annotations
-
-from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeAlias, TypeVar, cast
+from collections.abc import Awaitable, Callable
+from typing import TypeAlias, TypeVar, cast
 
 from quorlock._bulk._rows import NotSent
 from quorlock._operations._sending import naming, naming_ticket_ttl
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
+from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
+from quorlock.async_lock import AsyncMutex
 from quorlock.async_once import AsyncOnce
+from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard
 from quorlock.integrations._rules._acquiring import record_given_back, run_blocking
 from quorlock.integrations._rules._jobs import FIRST_TTL
+from quorlock.lock import Mutex
 from quorlock.once import Once
+from quorlock.options import Span
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from quorlock.async_client import AsyncClient
-    from quorlock.async_lock import AsyncMutex
-    from quorlock.client import Client
-    from quorlock.lock import Mutex
-    from quorlock.options import Span
 
 T = TypeVar("T")
 

@@ -1,16 +1,17 @@
 """The bulk call of all queue adapters. Each row is sent in the same way as a single job."""
 
-from __future__ import annotations
-
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from quorlock._bulk import _asyncio, _blocking
 from quorlock._bulk._rows import BATCH_ROWS, Job, Rows
+from quorlock.async_client import AsyncClient
 from quorlock.async_once import AsyncOnce
+from quorlock.client import Client
 from quorlock.errors import invalid
 from quorlock.integrations._rules._acquiring import run_blocking, settled
+from quorlock.integrations._rules._keys import AnyClient
 from quorlock.integrations._rules._publishing import (
     Outgoing,
     clamped,
@@ -19,15 +20,8 @@ from quorlock.integrations._rules._publishing import (
     send_blocking,
 )
 from quorlock.once import Once
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from quorlock.async_client import AsyncClient
-    from quorlock.client import Client
-    from quorlock.integrations._rules._keys import AnyClient
-    from quorlock.options import Span
-    from quorlock.publish_result import PublishResult
+from quorlock.options import Span
+from quorlock.publish_result import PublishResult
 
 T = TypeVar("T")
 L = TypeVar("L")

@@ -5,13 +5,11 @@ jobs whose lock is held therefore use no start. A job that is over its rate keep
 rate's line and the lock of its ticket. It releases its key, and is requeued.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from quorlock._arguments._keys import Template, placeholders_of
 from quorlock._arguments._signature import signature_of
@@ -20,6 +18,7 @@ from quorlock.async_rate import AsyncRate
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.integrations._rules._acquiring import (
+    AnyGuard,
     abandon_guard,
     pause,
     reclaim,
@@ -27,20 +26,13 @@ from quorlock.integrations._rules._acquiring import (
     settled,
     verdict,
 )
-from quorlock.integrations._rules._jobs import JobRejected
-from quorlock.integrations._rules._keys import Extent
+from quorlock.integrations._rules._jobs import Delivery, JobRejected, Policy
+from quorlock.integrations._rules._keys import AnyClient, Extent, Key
 from quorlock.integrations._rules._pairs import abandon_key
 from quorlock.integrations._rules._requeue import NO_TURN, Turn
 from quorlock.once import Once
 from quorlock.rate import Rate
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Generator, Mapping, Sequence
-
-    from quorlock.integrations._rules._acquiring import AnyGuard
-    from quorlock.integrations._rules._jobs import Delivery, Policy
-    from quorlock.integrations._rules._keys import AnyClient, Key
 
 AnyRate: TypeAlias = Rate | AsyncRate
 RateOfCall: TypeAlias = Callable[["Sequence[Any]", "Mapping[str, Any]"], AnyRate]

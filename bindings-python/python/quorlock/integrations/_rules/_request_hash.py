@@ -1,16 +1,11 @@
 """Decides which messages are equal, for the options `coalesce` and `debounce`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import pickle
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, cast
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any, cast
 
 # The starts of the names of tracing headers, whose values differ in every message.
 _TRACING = (

@@ -5,18 +5,14 @@ that number is due. The backoff is for the other causes, such as an outage or a 
 A copy of a run-once job also stays delayed until the retry that has its lock is due.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import seconds_of
-
-if TYPE_CHECKING:
-    from quorlock.options import Span
+from quorlock.options import Span
 
 FIRST_SECONDS = 0.2
 _GROWTH = 1.5

@@ -1,16 +1,18 @@
 """The decorator of arq jobs, which distinguishes a job from a direct call."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Coroutine
+from typing import Any
 
 from arq.worker import Retry, Worker
 from redis.exceptions import RedisError
 
 from quorlock.async_client import AsyncClient
+from quorlock.async_lock import AsyncLock
+from quorlock.async_once import AsyncOnce
+from quorlock.async_rate import AsyncRate
 from quorlock.errors import invalid
 from quorlock.integrations._rules._acquiring import release_unrun
 from quorlock.integrations._rules._already_done import SkipIfDone
@@ -18,8 +20,11 @@ from quorlock.integrations._rules._calls import at_rate_async, await_locked, exp
 from quorlock.integrations._rules._internals import require_locals
 from quorlock.integrations._rules._jobs import (
     FIELD,
+    Expired,
     JobRejected,
     Policy,
+    Unlocked,
+    WhenHeld,
     check_client,
     is_current_job,
 )
@@ -30,14 +35,6 @@ from quorlock.integrations._rules._requeue import BACKOFF, RETRY_TTL
 from quorlock.integrations.arq._running import JobAttempt, result_of, stored_ticket
 from quorlock.integrations.arq._worker import Run
 from quorlock.locked import _is_plain
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from quorlock.async_lock import AsyncLock
-    from quorlock.async_once import AsyncOnce
-    from quorlock.async_rate import AsyncRate
-    from quorlock.integrations._rules._jobs import Expired, Unlocked, WhenHeld
 
 _TEST_ADVICE = (
     "Publish the job with enqueue_locked(), or give locked_job() a key. "

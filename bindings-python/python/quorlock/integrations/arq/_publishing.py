@@ -1,23 +1,26 @@
 """Enqueues arq jobs with their locks."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterable, Awaitable, Iterable
+from datetime import datetime
+from typing import Any
 
+from arq.connections import ArqRedis
 from arq.jobs import Job
 
 from quorlock._bulk._rows import NotSent
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
+from quorlock.async_once import AsyncOnce
 from quorlock.integrations._rules._jobs import (
     FIELD,
 )
 from quorlock.integrations._rules._keys import name_of
-from quorlock.integrations._rules._publishing import delayed_job_fields, publish_async
+from quorlock.integrations._rules._publishing import Outgoing, delayed_job_fields, publish_async
 from quorlock.integrations._rules._publishing_many import (
+    Row,
     publish_many_async,
     reject_row_options,
     with_arguments,
@@ -29,18 +32,8 @@ from quorlock.integrations.arq._tickets import (
     release_orphans,
     store_ticket,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, Awaitable, Iterable
-    from datetime import datetime
-
-    from arq.connections import ArqRedis
-
-    from quorlock.async_once import AsyncOnce
-    from quorlock.integrations._rules._publishing import Outgoing
-    from quorlock.integrations._rules._publishing_many import Row
-    from quorlock.options import Span
-    from quorlock.publish_result import PublishResult
+from quorlock.options import Span
+from quorlock.publish_result import PublishResult
 
 
 async def enqueue_locked(

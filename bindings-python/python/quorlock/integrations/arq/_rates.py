@@ -1,7 +1,5 @@
 """Stores what an arq job must remember while it waits for its rate. arq cannot change a queued job."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import dataclass

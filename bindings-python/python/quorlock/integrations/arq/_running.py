@@ -1,12 +1,11 @@
 """Runs one attempt of an arq job, and stores what its next attempt needs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from arq.constants import in_progress_key_prefix, job_key_prefix, retry_key_prefix
 from arq.jobs import Job
@@ -23,20 +22,15 @@ from quorlock.integrations._rules._jobs import (
     TRIED,
     TURN,
     Delivery,
+    Fields,
     Policy,
 )
-from quorlock.integrations._rules._rates import Timing
+from quorlock.integrations._rules._rates import AnyRate, Timing
 from quorlock.integrations._rules._requeue import stored_turn
 from quorlock.integrations.arq._rates import Waiting
 from quorlock.integrations.arq._tickets import KEPT_SECONDS, first_ttl_key, store_ticket, text_of
 from quorlock.integrations.arq._worker import Run
 from quorlock.ticket import Ticket, is_oversized
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from quorlock.integrations._rules._jobs import Fields
-    from quorlock.integrations._rules._rates import AnyRate
 
 # A job's requeue count expires this long after its last requeue.
 _REQUEUES_SECONDS = 60

@@ -1,10 +1,9 @@
 """Stores the tickets of arq jobs, and releases the locks of jobs that will not run."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from arq.connections import ArqRedis
 from arq.constants import job_key_prefix
 from arq.jobs import Job
 
@@ -16,10 +15,6 @@ from quorlock.integrations._rules._jobs import (
     FIRST_TTL,
 )
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from arq.connections import ArqRedis
-
 
 # How long a retry's ticket is stored: as long as arq stores the job's retry count. The first ticket
 # reads as held while a newer one has the lock, so the job must find the newer one.

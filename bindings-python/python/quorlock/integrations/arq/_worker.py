@@ -1,7 +1,5 @@
 """Reads the state of an arq worker from its frames, because arq has no public hook for it."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

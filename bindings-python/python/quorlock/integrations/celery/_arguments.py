@@ -3,19 +3,14 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator, Mapping
+from typing import Any
 
 from quorlock._arguments._signature import signature_of
 from quorlock.errors import invalid
 from quorlock.integrations.celery._calls import without_wrappers
 from quorlock.integrations.celery._models import validator_of
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 
 def repeats_request(task: Any, request: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:

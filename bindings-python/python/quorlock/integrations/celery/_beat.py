@@ -3,13 +3,11 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from celery import beat, schedules
 from celery.utils.imports import symbol_by_name
@@ -26,12 +24,10 @@ from quorlock.errors import (
     excerpt,
     invalid,
 )
+from quorlock.guard import Guard
 from quorlock.integrations.celery._due import RETENTION_MAX, aligned, due_of, require_supported
 from quorlock.integrations.celery._entries import send_entry
-
-if TYPE_CHECKING:
-    from quorlock.guard import Guard
-    from quorlock.schedule import Schedule
+from quorlock.schedule import Schedule
 
 __all__: list[str] = []
 

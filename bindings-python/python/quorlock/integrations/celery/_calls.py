@@ -3,27 +3,22 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
 import sys
 import traceback
+from collections.abc import Callable, Generator, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import Celery
 from celery.backends.base import Backend
 
 from quorlock.errors import invalid
+from quorlock.guard import Guard
 from quorlock.integrations._rules._internals import require_locals
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Mapping
-
-    from quorlock.guard import Guard
 
 # Refers to the wrapper itself, because `functools.wraps` copies attributes to other functions.
 _WRAPPER = "quorlock_wrapper"

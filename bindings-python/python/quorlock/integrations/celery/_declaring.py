@@ -3,14 +3,15 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from quorlock.client import Client
 from quorlock.integrations._rules._jobs import (
+    Expired,
     Policy,
+    Unlocked,
+    WhenHeld,
     check_client,
 )
 from quorlock.integrations._rules._merging import with_merging
@@ -20,16 +21,10 @@ from quorlock.integrations.celery._calls import (
     check_celery,
 )
 from quorlock.integrations.celery._task import LockedTask
+from quorlock.lock import Lock
 from quorlock.once import Once
-from quorlock.options import flag_of
+from quorlock.options import Span, flag_of
 from quorlock.rate import Rate
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.integrations._rules._jobs import Expired, Unlocked, WhenHeld
-    from quorlock.lock import Lock
-    from quorlock.options import Span
 
 
 def locked_task(

@@ -7,8 +7,6 @@ timeout. A task is either passed to the pool or restored, and never both.
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

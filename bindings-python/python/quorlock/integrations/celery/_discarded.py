@@ -1,18 +1,14 @@
 """Releases the lock of a message that a Celery worker has discarded as unknown or invalid."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from quorlock._runtime._events import logger
 from quorlock.errors import QuorumUnavailableError
 from quorlock.integrations._rules._acquiring import abandon_ticket, run_blocking
 from quorlock.integrations._rules._jobs import FIELD, POSTPONED
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 # A call blocks the worker's main process, so a client without a quorum is skipped for this long.
 _SKIP_SECONDS = 60

@@ -3,23 +3,18 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
+from collections.abc import Generator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import states
 from celery.exceptions import Ignore
 from celery.result import EagerResult
 
+from quorlock.client import Client
 from quorlock.integrations._rules._acquiring import release_unrun, run_blocking
 from quorlock.integrations._rules._calls import allow_blocking
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-
-    from quorlock.client import Client
 
 _retries: ContextVar[list[tuple[Client, str]]] = ContextVar("quorlock_eager_retries")
 

@@ -3,16 +3,12 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from celery.beat import SchedulingError
 
 from quorlock._runtime._events import logger
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 __all__: list[str] = []
 

@@ -3,11 +3,10 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 from celery.app.task import Context
 
@@ -21,9 +20,6 @@ from quorlock.integrations.celery._rabbitmq import (
     source_queue,
     without_delay,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 # The header with the Unix time until which a worker must delay a message that its publisher has not.
 DEBOUNCED_UNTIL = f"{FIELD}_debounced_until"

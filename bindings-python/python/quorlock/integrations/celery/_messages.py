@@ -9,18 +9,21 @@ import contextlib
 import functools
 import math
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import WeakKeyDictionary, WeakSet
 
-from celery import signals, states
+from celery import Celery, signals, states
+from celery.app.task import Context
 from celery.exceptions import Ignore, TaskPredicate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
+from quorlock._holding._closing import UnlockedJob
 from quorlock._runtime._events import logger
 from quorlock.errors import AlreadyDoneError, LeaseLostError
 from quorlock.guard import Guard
-from quorlock.integrations._rules._attempts import Attempt
+from quorlock.integrations._rules._attempts import Attempt, OwnMessage
 from quorlock.integrations._rules._follow_ups import FollowUp, becomes_true, missing_result
 from quorlock.integrations._rules._jobs import (
     FIELD,
@@ -33,12 +36,15 @@ from quorlock.integrations._rules._jobs import (
     TURN,
     WAITED,
     Delivery,
+    Fields,
     JobDone,
     JobMerged,
     JobRejected,
 )
+from quorlock.integrations._rules._keys import Key
 from quorlock.integrations._rules._merging import Request
 from quorlock.integrations._rules._pairs import once_record_time
+from quorlock.integrations._rules._rates import AnyRate
 from quorlock.integrations._rules._requeue import UNACKNOWLEDGED_MAX_SECONDS, plain_delay, stored_turn
 from quorlock.integrations.celery._arguments import repeats_request
 from quorlock.integrations.celery._eager import EagerSkip
@@ -48,16 +54,6 @@ from quorlock.integrations.celery._steps import later_task_ids, passes_result, t
 from quorlock.integrations.celery._tickets import store_ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from celery import Celery
-    from celery.app.task import Context
-
-    from quorlock._holding._closing import UnlockedJob
-    from quorlock.integrations._rules._attempts import OwnMessage
-    from quorlock.integrations._rules._jobs import Fields
-    from quorlock.integrations._rules._keys import Key
-    from quorlock.integrations._rules._rates import AnyRate
     from quorlock.integrations.celery._task import LockedTask
 
 # The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half

@@ -3,20 +3,16 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import copy
+from collections.abc import Callable, Mapping, Sequence
 from types import CellType, FunctionType, MethodType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from celery.exceptions import SoftTimeLimitExceeded
 
 from quorlock._arguments._keys import wrapped_by
 from quorlock._arguments._signature import signature_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
 
 T = TypeVar("T")
 

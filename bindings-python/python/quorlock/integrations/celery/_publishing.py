@@ -3,28 +3,23 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+from celery.result import AsyncResult
 
 from quorlock.errors import invalid
 from quorlock.integrations._rules._jobs import (
     FIELD,
 )
-from quorlock.integrations._rules._publishing import delayed_job_fields
+from quorlock.integrations._rules._publishing import Outgoing, delayed_job_fields
+from quorlock.integrations._rules._publishing_many import OutgoingOf
 from quorlock.integrations.celery._messages import (
     delay_of,
     expires_after,
 )
 from quorlock.integrations.celery._tickets import store_ticket, stored_ticket
-
-if TYPE_CHECKING:
-    from celery.result import AsyncResult
-
-    from quorlock.integrations._rules._publishing import Outgoing
-    from quorlock.integrations._rules._publishing_many import OutgoingOf
-    from quorlock.options import Span
+from quorlock.options import Span
 
 
 def outgoing_of(task: Any, ticket_ttl: Span | None, options: dict[str, Any]) -> OutgoingOf[AsyncResult]:

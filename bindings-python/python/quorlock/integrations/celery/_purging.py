@@ -3,17 +3,13 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
+from celery import Celery
 
 from quorlock.integrations._rules._acquiring import release_discarded, run_blocking
+from quorlock.integrations._rules._jobs import Fields
 from quorlock.integrations.celery._task import LockedTask
-
-if TYPE_CHECKING:
-    from celery import Celery
-
-    from quorlock.integrations._rules._jobs import Fields
 
 
 def purge_locked(app: Celery, *queues: str) -> int:

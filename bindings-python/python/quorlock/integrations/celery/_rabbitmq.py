@@ -6,8 +6,6 @@ With quorum queues, a delayed task passes through a chain of queues. Each dead-l
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import re
 import time
 from contextvars import ContextVar

@@ -3,10 +3,9 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from celery.exceptions import Retry
 
@@ -18,6 +17,7 @@ from quorlock.integrations._rules._jobs import (
     FIRST_TTL,
     REQUEUES,
     STAMP,
+    Fields,
 )
 from quorlock.integrations.celery._eager import remember_retry
 from quorlock.integrations.celery._messages import (
@@ -27,11 +27,6 @@ from quorlock.integrations.celery._messages import (
     ticket_of,
 )
 from quorlock.integrations.celery._tickets import keeps_lock, store_ticket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.integrations._rules._jobs import Fields
 
 
 def send_retry(

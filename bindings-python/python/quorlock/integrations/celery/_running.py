@@ -3,11 +3,10 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 from weakref import WeakSet
 
 from quorlock.guard import Guard
@@ -39,10 +38,6 @@ from quorlock.integrations.celery._messages import (
     substitute_result,
     ticket_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 SENT = f"{FIELD}_sent"

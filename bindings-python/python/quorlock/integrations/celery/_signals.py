@@ -3,10 +3,8 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import signals
 
@@ -14,6 +12,7 @@ from quorlock._runtime._process import wait_for_confirmations
 from quorlock.integrations._rules._jobs import (
     FIELD,
     POSTPONED,
+    Fields,
 )
 from quorlock.integrations.celery._delayed import watch
 from quorlock.integrations.celery._discarded import can_return, release_with_any_client
@@ -26,9 +25,6 @@ from quorlock.integrations.celery._rabbitmq import (
 )
 from quorlock.integrations.celery._running import started
 from quorlock.integrations.celery._task import LockedTask
-
-if TYPE_CHECKING:
-    from quorlock.integrations._rules._jobs import Fields
 
 
 @signals.task_received.connect  # type: ignore[untyped-decorator]

@@ -3,16 +3,11 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import itertools
 import sys
 import traceback
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 # Celery adds this task after a group that replaces a task. It only passes the group's results on.
 _ACCUMULATE = "celery.accumulate"

@@ -3,18 +3,16 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
-from celery import Task, states
+from celery import Celery, Task, states
 from celery.exceptions import Ignore
-from celery.result import EagerResult
+from celery.result import AsyncResult, EagerResult
 from celery.utils import uuid
 
 from quorlock._runtime._events import logger
@@ -25,15 +23,16 @@ from quorlock.integrations._rules._jobs import (
     FIELD,
     Policy,
 )
-from quorlock.integrations._rules._keys import key_of
+from quorlock.integrations._rules._keys import Key, KeyOfCall, key_of
 from quorlock.integrations._rules._merging import check_expiry
 from quorlock.integrations._rules._publishing import publish
 from quorlock.integrations._rules._publishing_many import (
+    Row,
     publish_many,
     reject_row_options,
     with_arguments,
 )
-from quorlock.integrations._rules._rates import rate_of
+from quorlock.integrations._rules._rates import RateOfCall, rate_of
 from quorlock.integrations.celery._arguments import explain_misplaced
 from quorlock.integrations.celery._calls import (
     calling,
@@ -59,19 +58,9 @@ from quorlock.integrations.celery._rabbitmq import (
 from quorlock.integrations.celery._retries import send_retry
 from quorlock.integrations.celery._running import SENT, invoke, started
 from quorlock.once import Once
+from quorlock.options import Span
+from quorlock.publish_result import PublishResult
 from quorlock.rate import Rate
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from celery import Celery
-    from celery.result import AsyncResult
-
-    from quorlock.integrations._rules._keys import Key, KeyOfCall
-    from quorlock.integrations._rules._publishing_many import Row
-    from quorlock.integrations._rules._rates import RateOfCall
-    from quorlock.options import Span
-    from quorlock.publish_result import PublishResult
 
 _APPLY_PARAMETERS = ("args", "kwargs", "link", "link_error", "task_id", "retries", "throw")
 

@@ -3,19 +3,15 @@
 # pyright: basic
 # Celery's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery.backends.base import BaseKeyValueStoreBackend
 
+from quorlock.guard import Guard
 from quorlock.integrations._rules._jobs import FIELD
 from quorlock.integrations._rules._pairs import covers, is_pair
 from quorlock.once import Once
-
-if TYPE_CHECKING:
-    from quorlock.guard import Guard
 
 
 def store_ticket(task: Any, sent: Any, ticket: str) -> None:

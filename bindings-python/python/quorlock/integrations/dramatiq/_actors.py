@@ -3,13 +3,12 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
+from collections.abc import Callable
 from threading import get_ident
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from dramatiq import GenericActor
+from dramatiq import Actor, Broker, GenericActor
 from dramatiq.middleware import AgeLimit, MiddlewareError
 
 from quorlock._holding import _scopes
@@ -19,20 +18,13 @@ from quorlock.integrations._rules._calls import at_rate, call_locked
 from quorlock.integrations._rules._jobs import (
     Policy,
 )
-from quorlock.integrations._rules._keys import key_of
+from quorlock.integrations._rules._keys import KeyOfCall, key_of
 from quorlock.integrations._rules._merging import check_expiry
 from quorlock.integrations._rules._pairs import covers
+from quorlock.integrations._rules._rates import RateOfCall
 from quorlock.integrations.dramatiq._messages import (
     MessageAttempt,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dramatiq import Actor, Broker
-
-    from quorlock.integrations._rules._keys import KeyOfCall
-    from quorlock.integrations._rules._rates import RateOfCall
 
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"

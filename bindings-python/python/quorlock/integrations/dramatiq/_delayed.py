@@ -7,8 +7,6 @@ reserves them for that worker until it exits. A shutdown also drops fetched but 
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import itertools

@@ -3,25 +3,18 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from dramatiq import middleware
+from dramatiq import Broker, middleware
+from dramatiq.broker import MessageProxy
 from dramatiq.results import ResultError, Results
 
 from quorlock._runtime._events import logger
+from quorlock.client import Client
 from quorlock.errors import AlreadyDoneError
 from quorlock.integrations._rules._follow_ups import FollowUp, missing_result
-from quorlock.integrations._rules._jobs import FIELD, JobDone
-
-if TYPE_CHECKING:
-    from dramatiq import Broker
-    from dramatiq.broker import MessageProxy
-
-    from quorlock.client import Client
-    from quorlock.integrations._rules._jobs import JobRejected
+from quorlock.integrations._rules._jobs import FIELD, JobDone, JobRejected
 
 # The options that send further messages after a success, and the middleware that sends them.
 _SENDERS = {

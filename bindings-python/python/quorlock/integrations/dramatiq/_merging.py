@@ -3,27 +3,20 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
+from dramatiq import Actor, Broker, Message
+from dramatiq.broker import MessageProxy
 from dramatiq.common import q_name
 from dramatiq.middleware import Middleware
 
 from quorlock.integrations._rules._calls import allow_blocking
-from quorlock.integrations._rules._jobs import FIELD, STAMP, WAITED
+from quorlock.integrations._rules._jobs import FIELD, STAMP, WAITED, Policy
+from quorlock.integrations._rules._keys import KeyOfCall
 from quorlock.integrations._rules._merging import check_expiry, new_stamp
 from quorlock.integrations._rules._request_hash import request_hash
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dramatiq import Actor, Broker, Message
-    from dramatiq.broker import MessageProxy
-
-    from quorlock.integrations._rules._jobs import Policy
-    from quorlock.integrations._rules._keys import KeyOfCall
 
 # The message option that marks a message which a worker enqueues again. It keeps its stamp.
 MOVED = f"{FIELD}_moved"

@@ -3,16 +3,20 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
 import math
 import time
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Callable
+from typing import Any, NoReturn
 
+from dramatiq import Actor, Broker
+from dramatiq.broker import MessageProxy
 from dramatiq.middleware import AgeLimit, Middleware, Retries, SkipMessage, TimeLimit
 
 from quorlock._holding import _scopes
+from quorlock._holding._closing import UnlockedJob
+from quorlock.client import Client
+from quorlock.errors import AlreadyDoneError
 from quorlock.guard import Guard
 from quorlock.integrations._rules._acquiring import run_blocking
 from quorlock.integrations._rules._already_done import SkipIfDone
@@ -25,9 +29,12 @@ from quorlock.integrations._rules._jobs import (
     TURN,
     WAITED,
     Delivery,
+    Fields,
     JobMerged,
     JobRejected,
+    Policy,
 )
+from quorlock.integrations._rules._keys import KeyOfCall
 from quorlock.integrations._rules._merging import Request
 from quorlock.integrations._rules._rates import Timing
 from quorlock.integrations._rules._requeue import UNACKNOWLEDGED_MAX_SECONDS, stored_turn
@@ -38,18 +45,6 @@ from quorlock.integrations.dramatiq._follow_ups import (
     stored_results,
 )
 from quorlock.integrations.dramatiq._merging import MOVED, message_hash
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dramatiq import Actor, Broker
-    from dramatiq.broker import MessageProxy
-
-    from quorlock._holding._closing import UnlockedJob
-    from quorlock.client import Client
-    from quorlock.errors import AlreadyDoneError
-    from quorlock.integrations._rules._jobs import Fields, Policy
-    from quorlock.integrations._rules._keys import KeyOfCall
 
 # The message option that marks a message as skipped by this middleware, and not by another one.
 SKIPPED = f"{FIELD}_left_out"

@@ -3,17 +3,16 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
 import inspect
 import time
 from dataclasses import replace
 from threading import get_ident
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakSet
 
-from dramatiq import Message
+from dramatiq import Actor, Broker, Message
+from dramatiq.broker import MessageProxy
 from dramatiq.middleware import Middleware, MiddlewareError, SkipMessage
 
 from quorlock._holding import _scopes
@@ -29,15 +28,17 @@ from quorlock.integrations._rules._jobs import (
     REQUEUES,
     TRIED,
     TURN,
+    Expired,
     JobRejected,
     Policy,
+    WhenHeld,
     check_client,
 )
 from quorlock.integrations._rules._keys import key_of
 from quorlock.integrations._rules._merging import with_merging
 from quorlock.integrations._rules._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._rules._pairs import abandon_key
-from quorlock.integrations._rules._rates import rate_of
+from quorlock.integrations._rules._rates import RateOfCall, rate_of
 from quorlock.integrations._rules._requeue import BACKOFF, RETRY_TTL
 from quorlock.integrations.dramatiq import _delayed
 from quorlock.integrations.dramatiq._actors import (
@@ -57,15 +58,8 @@ from quorlock.integrations.dramatiq._messages import (
     MessageAttempt,
     skip,
 )
+from quorlock.options import Span
 from quorlock.rate import Rate
-
-if TYPE_CHECKING:
-    from dramatiq import Actor, Broker
-    from dramatiq.broker import MessageProxy
-
-    from quorlock.integrations._rules._jobs import Expired, WhenHeld
-    from quorlock.integrations._rules._rates import RateOfCall
-    from quorlock.options import Span
 
 # The brokers that have this middleware. A message does not refer to its actor's broker.
 brokers: WeakSet[Broker] = WeakSet()

@@ -3,13 +3,13 @@
 # pyright: basic
 # Dramatiq's type information is incomplete.
 
-from __future__ import annotations
-
 import gc
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import Any
 
 import dramatiq
-from dramatiq import Message
+from dramatiq import Broker, Message
+from dramatiq.broker import MessageProxy
 from dramatiq.common import dq_name
 from dramatiq.middleware import AgeLimit
 
@@ -19,7 +19,7 @@ from quorlock.integrations._rules._acquiring import abandon, release_discarded, 
 from quorlock.integrations._rules._jobs import (
     FIELD,
 )
-from quorlock.integrations._rules._publishing import delayed_job_fields, publish
+from quorlock.integrations._rules._publishing import Outgoing, delayed_job_fields, publish
 from quorlock.integrations._rules._publishing_many import publish_many
 from quorlock.integrations.dramatiq._actors import actor_key
 from quorlock.integrations.dramatiq._messages import (
@@ -27,17 +27,9 @@ from quorlock.integrations.dramatiq._messages import (
     option_seconds,
 )
 from quorlock.integrations.dramatiq._middleware import QuorlockMiddleware, actor_rate, brokers
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from dramatiq import Broker
-    from dramatiq.broker import MessageProxy
-
-    from quorlock.integrations._rules._publishing import Outgoing
-    from quorlock.once import Once
-    from quorlock.options import Span
-    from quorlock.publish_result import PublishResult
+from quorlock.once import Once
+from quorlock.options import Span
+from quorlock.publish_result import PublishResult
 
 
 def send_locked(

@@ -3,11 +3,10 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any, ParamSpec, cast
+from collections.abc import Callable
+from typing import Any, ParamSpec, cast
 
 from rq import Retry, get_current_job
 from rq.job import Job
@@ -22,11 +21,14 @@ from quorlock.integrations._rules._calls import (
 )
 from quorlock.integrations._rules._jobs import (
     FIELD,
+    Expired,
     Policy,
+    Unlocked,
+    WhenHeld,
     check_client,
     is_current_job,
 )
-from quorlock.integrations._rules._keys import key_of
+from quorlock.integrations._rules._keys import KeyOfCall, key_of
 from quorlock.integrations._rules._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._rules._rates import check_rate, rate_of
 from quorlock.integrations._rules._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL
@@ -36,16 +38,10 @@ from quorlock.integrations.rq._waiting import (
     finish_requeue,
     wait_until_due,
 )
+from quorlock.lock import Lock
 from quorlock.once import Once
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.integrations._rules._jobs import Expired, Unlocked, WhenHeld
-    from quorlock.integrations._rules._keys import KeyOfCall
-    from quorlock.lock import Lock
-    from quorlock.options import Span
-    from quorlock.rate import Rate
+from quorlock.options import Span
+from quorlock.rate import Rate
 
 P = ParamSpec("P")
 

@@ -3,12 +3,11 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from rq import Queue
 from rq.job import Job
@@ -21,8 +20,10 @@ from quorlock.integrations._rules._jobs import (
     FIELD,
 )
 from quorlock.integrations._rules._keys import name_of
-from quorlock.integrations._rules._publishing import publish
+from quorlock.integrations._rules._publishing import Outgoing, publish
 from quorlock.integrations._rules._publishing_many import (
+    OutgoingOf,
+    Row,
     publish_many,
     reject_row_options,
     with_arguments,
@@ -30,14 +31,8 @@ from quorlock.integrations._rules._publishing_many import (
 from quorlock.integrations.rq._declaring import LOCK_FOR, LOCKED, RATE_FOR
 from quorlock.integrations.rq._tickets import release_orphan, release_orphans, store_ticket
 from quorlock.once import Once
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from quorlock.integrations._rules._publishing import Outgoing
-    from quorlock.integrations._rules._publishing_many import OutgoingOf, Row
-    from quorlock.options import Span
-    from quorlock.publish_result import PublishResult
+from quorlock.options import Span
+from quorlock.publish_result import PublishResult
 
 
 def enqueue_locked(

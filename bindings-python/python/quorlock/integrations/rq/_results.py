@@ -3,8 +3,6 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

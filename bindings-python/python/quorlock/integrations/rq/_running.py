@@ -3,16 +3,15 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import math
 import os
 import time
+from collections.abc import Callable
 from datetime import UTC
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from redis.exceptions import RedisError
 from rq import Retry
@@ -32,11 +31,13 @@ from quorlock.integrations._rules._jobs import (
     REQUEUES,
     TURN,
     Delivery,
+    Fields,
     JobDone,
     JobRejected,
     JobSkipped,
     Policy,
 )
+from quorlock.integrations._rules._keys import Key, KeyOfCall
 from quorlock.integrations._rules._rates import Timing
 from quorlock.integrations._rules._requeue import stored_turn
 from quorlock.integrations.rq._results import has_next_step, keep_result, record_ran, result_of_skipped
@@ -49,12 +50,6 @@ from quorlock.integrations.rq._waiting import (
     requeue,
     save,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorlock.integrations._rules._jobs import Fields
-    from quorlock.integrations._rules._keys import Key, KeyOfCall
 
 R = TypeVar("R")
 

@@ -3,19 +3,15 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Generator
+from typing import Any
 
 from rq import Queue
 from rq.job import Job, JobStatus
 
 from quorlock.integrations._rules._jobs import FIELD
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 
 @contextlib.contextmanager

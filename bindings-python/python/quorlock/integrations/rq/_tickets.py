@@ -3,11 +3,10 @@
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from redis import Redis
 from redis.exceptions import RedisClusterException, ResponseError
 from rq import Queue, defaults
 from rq.exceptions import NoSuchJobError
@@ -21,10 +20,6 @@ from quorlock.integrations._rules._jobs import (
 )
 from quorlock.integrations.rq._status import due_time
 from quorlock.ticket import Ticket
-
-if TYPE_CHECKING:
-    from redis import Redis
-
 
 # Older versions of RQ ignore the environment variable, and have no such constant.
 _PREFIX: str = getattr(defaults, "RQ_KEY_PREFIX", "rq")

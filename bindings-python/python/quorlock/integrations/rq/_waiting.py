@@ -11,30 +11,22 @@ job waits at the back of that queue. It returns to its own queue before it runs.
 # pyright: basic
 # RQ's type information is incomplete.
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator
+from typing import Any
 
 from redis.exceptions import RedisError
 from rq import Queue, Retry, Worker, worker_registration
-from rq.job import JobStatus
+from rq.job import Job, JobStatus
 from rq.registry import ScheduledJobRegistry
 from rq.scheduler import RQScheduler
 
 from quorlock._option_types import TTL_MAX_SECONDS
-from quorlock.integrations._rules._jobs import FIELD, REQUEUES
+from quorlock.integrations._rules._jobs import FIELD, REQUEUES, Fields
 from quorlock.integrations._rules._requeue import requeue_count
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-
-    from rq.job import Job
-
-    from quorlock.integrations._rules._jobs import Fields
 
 TRIES = f"{FIELD}_tries"
 """The `meta` field that saves a job's retry count while the job is requeued for its lock."""
