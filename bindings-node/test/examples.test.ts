@@ -67,6 +67,8 @@ const SAYS: Record<string, readonly RegExp[]> = {
     /^9 calls, 3 runs$/,
   ],
   'node/14-limits.mjs': [/^most concurrent jobs: acme [12], globex 1$/],
+  'node/15-detach.mjs': [/^released the lock with its ticket$/],
+  'node/16-cancel.mjs': [/^older run: cancelled, newer run: finished$/],
   'nestjs/build/06-decorator.js': [/^ann 50 bob 50$/, /^distinct fencing tokens: 10$/],
 }
 

@@ -26,6 +26,8 @@ ENDS = {
     "11-leader.py": "2 replicas, 6 steps",
     "13-schedule.py": "9 calls, 3 runs",
     "14-limits.py": "third import for acme: skipped, first import for globex: imported",
+    "15-detach.py": "released the lock with its ticket",
+    "16-cancel.py": "older run: cancelled, newer run: finished",
 }
 
 

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from databases import Database
 
 EXAMPLE = ROOT / "examples/charge-once"
-FROZEN_FUNCTIONS = ROOT / "docs/payment-functions-1.5.0.sql"
+MIGRATIONS = EXAMPLE / "migrations"
+FROZEN_FUNCTIONS = MIGRATIONS / "payment-functions-1.5.0.sql"
 LANGUAGES = {"celery": "python", "bullmq": "js", "nestjs": "js"}
 #: The commands of each project's README.
 COMMANDS = {

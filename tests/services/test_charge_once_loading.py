@@ -1,4 +1,4 @@
-"""Loads the payment schema with the commands of its README.md, payments.md and upgrading.md."""
+"""Loads the payment schema with the commands of its README.md, payments.md and older-builds.md."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def printed(page: str) -> list[str]:
 
 (LOAD,) = printed("examples/charge-once/README.md")
 EXPORT, IMPORT = printed("docs/operations/payments.md")
-(REMOVE_ROLE_TIMEOUT,) = printed("docs/upgrading.md")
+(REMOVE_ROLE_TIMEOUT,) = printed("docs/older-builds.md")
 
 
 def shell(db: Database, command: str, directory: Path = EXAMPLE / "celery", status: int = 0) -> str:

@@ -1,4 +1,4 @@
-//! Recognizes one of the "Exceptions to the order" in `docs/reference/guarantee-details.md`: the queue node assigns a
+//! Recognizes one of the "Exceptions to the order" in `docs/internals/proofs.md`: the queue node assigns a
 //! waiter a semaphore slot that another caller has acquired without that node.
 
 use std::collections::BTreeSet;
