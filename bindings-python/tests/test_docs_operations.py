@@ -1,4 +1,4 @@
-"""Runs the examples of docs/operations/managed-services.md and changing-servers.md that need a setup.
+"""Runs the examples of docs/operations/connecting.md and changing-servers.md that need a setup.
 
 The cloud SDKs are replaced by stubs that return the password of a local server.
 """
@@ -53,7 +53,7 @@ def test_cloud_token_authenticates(sdk: str, monkeypatch: pytest.MonkeyPatch) ->
         assert server.command("ACL", "SETUSER", "default", "off") == b"+OK"
         monkeypatch.setenv("QUORLOCK_NODES", server.url)
         monkeypatch.setenv("OBJECT_ID", "app")
-        with run_block("managed-services.md", sdk)["client"] as client, client.mutex("a") as guard:
+        with run_block("connecting.md", sdk)["client"] as client, client.mutex("a") as guard:
             assert guard.is_held
 
 
