@@ -394,7 +394,7 @@ test('ids and durations are converted as in redlock 4', async () => {
 
 test('the examples in the guide release their locks', async () => {
   const blocks = blocksOf('docs/guides/migrating-from-redlock.md')
-  assert.equal(blocks.length, 3)
+  assert.equal(blocks.length, 2)
   const [server] = await startServers(1)
   const redis = new Redis(server.url)
   try {
@@ -404,7 +404,7 @@ test('the examples in the guide release their locks', async () => {
         .replaceAll('redis://127.0.0.1:6379', server.url)
         .replace('await redlock.quit()', 'export { redlock }')
       const { redlock } = await importExample<{ redlock: { quit(): Promise<void> } }>(example)
-      const remaining = await redis.exists('account:1', 'invoice:42', 'workflow:9')
+      const remaining = await redis.exists('account:1', 'workflow:9')
       await redlock.quit()
       assert.equal(remaining, 0)
     }

@@ -4,10 +4,6 @@ import { join } from 'node:path'
 const DOCS = join(__dirname, '../../../docs')
 const GUIDE = readFileSync(join(DOCS, 'guides/migrating-from-redlock.md'), 'utf8')
 
-/** The section that lists the client options that `quorlock/redlock` applies, rejects or ignores. */
-export const CLIENT_OPTIONS =
-  readFileSync(join(DOCS, 'reference/drop-in-locks.md'), 'utf8').split('\n## redlock\n')[1] ?? ''
-
 /** Returns the names in the first column of the guide's table of differences. */
 export function documentedDifferences(): string[] {
   const section = GUIDE.split(/^## /m).find((text) => text.startsWith('Differences')) ?? ''

@@ -13,7 +13,6 @@ import { long } from 'quorlock-test-servers'
 
 import { PATIENT, waitUntil } from './nodes.js'
 import { atEnd, ioredis, newServer, redlock4 } from './redlock-fixtures.js'
-import { CLIENT_OPTIONS } from './redlock-guide.js'
 import { certify, front, pem } from './webassembly/fronts.js'
 
 const SETTINGS = { retryCount: 0, quorlock: PATIENT }
@@ -270,7 +269,27 @@ test('Sentinel and Cluster settings reach the servers', async () => {
   }
 })
 
-test('the guide classifies every option of the installed clients', () => {
+// How `quorlock/redlock` treats the clients' options. `*` matches any part of a name.
+const APPLIED = `
+  host port path db username password keyPrefix tls connectTimeout commandTimeout sentinels name
+  sentinelUsername sentinelPassword sentinelTLS enableTLSForSentinelMode redisOptions url socket
+  database credentialsProvider timeout commandOptions user prefix ca cert key passphrase servername
+  rejectUnauthorized`
+// Some of these options are rejected only with certain values.
+const REJECTED = `
+  Connector natMap role useSRVRecords dnsLookup credentialsProvider prefix lookup localAddress
+  localPort blockList stream rename_commands checkServerIdentity pfx secureContext crl pskCallback
+  ALPNProtocols`
+// These options do not change which server, database or key a lock uses.
+const IGNORED = `
+  *Strategy *Retr* reconnectOnError autoRes* maxRedirections lazyConnect enableReadyCheck maint*
+  family keepAlive noDelay pingInterval socketTimeout disconnectTimeout *Queue* *Pipelining*
+  blockingTimeout* protocol *Mapping stringNumbers scripts himport* clientSideCache emitInvalidate
+  monitor shardedSubscriber* subscriberNodeRole readOnly scaleReads preferredSlaves slotsRefresh*
+  resolveSrv updateSentinels failoverDetector sentinelMaxConnections sentinelCommandTimeout
+  connectionName *ClientInfo* metrics showFriendlyErrorStack`
+
+test('every option of the installed clients is classified', () => {
   const ioredisTypes = dirname(require.resolve('ioredis'))
   const nodeRedisTypes = dirname(require.resolve('@redis/client'))
   const declarations = [
@@ -286,10 +305,8 @@ test('the guide classifies every option of the installed clients', () => {
     return [...body.matchAll(/^ {4}(\w+)\?:/gm)].map(([, name = '']) => name)
   })
   assert.ok(names.length > 80)
-  // `*` in the guide stands for the rest of a name.
-  const listed = [...CLIENT_OPTIONS.matchAll(/`([\w*]{4,}|\w+)`/g)].map(
-    ([, name = '']) => new RegExp(`^${name.replaceAll('*', '\\w*')}$`, 'i'),
-  )
+  const classified = (APPLIED + REJECTED + IGNORED).trim().split(/\s+/)
+  const listed = classified.map((name) => new RegExp(`^${name.replaceAll('*', '\\w*')}$`, 'i'))
   assert.deepEqual(
     names.filter((name) => !listed.some((pattern) => pattern.test(name))),
     [],

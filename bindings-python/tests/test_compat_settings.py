@@ -8,7 +8,6 @@ import dataclasses
 import importlib
 import inspect
 import ssl
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -27,9 +26,9 @@ from servers import VALKEY, Server, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 LIBRARIES = ["redis", "redis.asyncio", "valkey", "valkey.asyncio"]
-PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "drop-in-locks.md").read_text()
 PASSWORD = "p@ss:/#&% w"
 Sentinel: Any = redis.Sentinel
 
@@ -224,7 +223,6 @@ def test_unsupported_settings_are_named(setting: str, client: Any) -> None:
     assert "hunter2" not in str(caught.value)
     with pytest.raises(ConfigError, match=f"^({setting}|redis): "):
         Client.from_redis(client)
-    assert setting not in _arguments.UNSUPPORTED or f"`{setting}`" in PAGE
 
 
 @pytest.mark.parametrize("setting", ["ssl_ca_certs", "ssl_ca_path", "ssl_ca_data", "ssl_certfile"])

@@ -8,8 +8,8 @@ Add `lock_class=Lock`, or `lock_class=AsyncLock` with `redis.asyncio`:
         ...
 
 This lock uses the same key on the same server as redis-py's lock, so each blocks the other. You can
-therefore migrate one process at a time. `docs/guides/migrating-from-redis-py.md` lists the differences,
-and `docs/reference/drop-in-locks.md` lists the supported settings.
+therefore migrate one process at a time. `docs/guides/migrating-from-redis-py.md` lists the differences
+and the supported settings.
 """
 
 import importlib
