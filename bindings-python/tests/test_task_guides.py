@@ -1,4 +1,4 @@
-"""Tests the failure handling in docs/guides/webhooks.md."""
+"""Tests the failure handling in docs/guides/webhooks.md, and in the program that the page links to."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from pages import blocks
+from pages import ROOT, blocks
 
 
 def run_example(containing: str, nodes: list[str], wait: float = 0) -> dict[str, Any]:
-    """Runs a block of the guide with another wait, and returns its global variables."""
-    (code,) = [block.code for block in blocks("docs/guides/webhooks.md") if containing in block.code]
+    """Runs a program of the guide with another wait, and returns its global variables."""
+    programs = [block.code for block in blocks("docs/guides/webhooks.md")]
+    programs.append((ROOT / "examples/webhooks/idempotency_key.py").read_text())
+    (code,) = [program for program in programs if containing in program]
     code = re.sub(r"wait=\d+", f"wait={wait}", code)
     names: dict[str, Any] = {}
     exec(re.sub(r"Client\(.*\)", f"Client({nodes})", code), names)

@@ -56,7 +56,7 @@ BEGIN
 END $$ LANGUAGE plpgsql;
 
 -- Records an attempt's result, which can arrive in any order and any number of times. Returns true
--- for an unexpected charge, which you may have to refund. docs/tasks/charge-once.md lists the outcomes.
+-- for an unexpected charge, which you may have to refund.
 CREATE FUNCTION record_result(payment_id payments.id%TYPE, attempt_number INT, cents INT, result TEXT)
 RETURNS BOOLEAN AS $$
 DECLARE

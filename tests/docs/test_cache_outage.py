@@ -1,4 +1,4 @@
-"""Runs the outage examples of `cache-stampedes.md` while the lock server is down."""
+"""Runs the examples of `cache-stampedes.md` while the lock server is down."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ COMMANDS = {"Python": [sys.executable, "-c"], "Node.js": ["node", "--input-type=
 
 @pytest.mark.parametrize("tab", COMMANDS)
 def test_request_falls_back_without_waiting(tab: str) -> None:
-    (code,) = section_code("docs/guides/cache-stampedes.md", "Handle a lock server outage", tab)
+    (code,) = section_code("docs/guides/cache-stampedes.md", "Compute an entry once", tab)
     # With a wait of one hour, the program finishes only if it does not wait.
     code, waits = re.subn(r"(wait=|waitMs: )10", r"\g<1>3600", code)
     assert waits == 1

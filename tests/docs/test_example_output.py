@@ -20,7 +20,13 @@ REPORT = "writing the report for TIME\n"
 SKIPPED = "this firing has already run\n"
 # The page, the language, a string in the block, and the output of both runs.
 OUTPUTS = [
-    ("README.md", "python", "once(", "Charging payment:42\nDone: True\n", "Done: True\n"),
+    (
+        "README.md",
+        "js",
+        "addLocked(",
+        "charging order 42 with key order-42\n",
+        f"order 42 is {DUPLICATE}",
+    ),
     ("docs/guides/tickets.md", "python", "consume(", CHARGED, "queued jobs: 0\n"),
     ("docs/guides/tickets.md", "js", "consume(", CHARGED, "queued jobs: 0\n"),
     ("docs/guides/tickets.md", "python", "publish_many(", PUBLISHED, HELD),
@@ -36,9 +42,9 @@ OUTPUTS = [
 ]
 # What the worker prints after two runs of the page's `tasks.py`.
 WORK = {
+    "README.md": ["charging payment 42 with key payment-42"],
     "bindings-python/README.md": ["charging invoice 42 with key invoice-42"],
     "docs/guides/job-queues.md": ["debiting 30 from account 7"],
-    "docs/guides/limits.md": [f"importing file {file} for acme" for file in (41, 41, 42)],
 }
 PUBLISHING_TO_CELERY = [
     block

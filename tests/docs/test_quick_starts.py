@@ -33,6 +33,10 @@ if TYPE_CHECKING:
 COMMAND = ROOT / "target/debug/quorlock"
 SERVERS_PAGE = "docs/operations/servers.md"
 PAGE = "docs/quick-start.md"
+#: The tabs of `PAGE`. The other tabs are on `OTHER_PAGE`, which has the steps 3 and 4 without numbers.
+MAIN_TABS = ("Python", "Node.js")
+OTHER_PAGE = "examples/quick-start/README.md"
+OTHER_HEADINGS = {"3.": "Write the program", "4.": "Run two processes"}
 #: The file in which the reader saves the program of each tab.
 PROGRAMS = {
     "Python": "worker.py",
@@ -49,6 +53,17 @@ ONE_SERVER = ("6379",)
 THREE_SERVERS = ("7001", "7002", "7003")
 TIMEOUT = 60
 TOKEN = re.compile(r"(?<=fencing token )\d+")
+
+
+def page_of(tab: str) -> str:
+    return PAGE if tab in MAIN_TABS else OTHER_PAGE
+
+
+def tab_code(tab: str, heading: str) -> list[str]:
+    """Returns the blocks of a step, from the page that has the tab."""
+    if tab not in MAIN_TABS:
+        heading = OTHER_HEADINGS.get(heading, heading)
+    return section_code(page_of(tab), heading, tab)
 
 
 def write_script(path: Path, body: str) -> None:
@@ -97,10 +112,10 @@ class Workspace:
 
     def step(self, tab: str, heading: str) -> list[str]:
         """Returns the blocks of a step. With three servers, applies the page's last step to them."""
-        blocks = section_code(PAGE, heading, tab)
+        blocks = tab_code(tab, heading)
         if self.documented_ports == ONE_SERVER:
             return blocks
-        (line,) = section_code(PAGE, "Use three servers", tab)
+        (line,) = tab_code(tab, "Use three servers")
         return [re.sub(r".*redis://localhost.*\n", line, block) for block in blocks]
 
     def run(self, code: str) -> None:
@@ -118,7 +133,7 @@ class Workspace:
     def prepare(self, tab: str) -> None:
         """Saves the tab's program and compiles it if the tab has a command for that."""
         program, *build = self.step(tab, "3.")
-        assert f"`{PROGRAMS[tab]}`" in (ROOT / PAGE).read_text()
+        assert f"`{PROGRAMS[tab]}`" in (ROOT / page_of(tab)).read_text()
         path = self.directory / PROGRAMS[tab]
         path.parent.mkdir(exist_ok=True)
         path.write_text(self.localize(program))
@@ -225,8 +240,9 @@ def compete(workspace: Workspace, first_tab: str, second_tab: str) -> None:
     """Runs steps 3 and 4 of the quick start, and checks the terminals against the page."""
     for tab in {first_tab, second_tab}:
         workspace.prepare(tab)
-    first_command, holding, _, _ = workspace.step(first_tab, "4.")
-    second_command, _, waiting, acquired = workspace.step(second_tab, "4.")
+    first_command, *_ = workspace.step(first_tab, "4.")
+    second_command, *_ = workspace.step(second_tab, "4.")
+    *_, holding, waiting, acquired = section_code(PAGE, "4.")
     with contextlib.closing(Terminal(workspace, first_command)) as first:
         first.expect(holding)
         with contextlib.closing(Terminal(workspace, second_command)) as second:
@@ -259,7 +275,7 @@ def test_two_processes_take_turns(one_server: Workspace, tab: str) -> None:
     ],
 )
 def test_the_last_step_uses_three_servers(three_servers: Workspace, tab: str) -> None:
-    (line,) = section_code(PAGE, "Use three servers", tab)
+    (line,) = tab_code(tab, "Use three servers")
     assert tuple(re.findall(r"redis://127\.0\.0\.1:(\d+)", line)) == THREE_SERVERS
     compete(three_servers, tab, tab)
 
@@ -291,9 +307,7 @@ def test_locking_survives_one_stopped_server_but_not_two(tmp_path: Path) -> None
 
 
 def test_the_rust_tab_shows_the_compiled_program() -> None:
-    assert section_code(PAGE, "3.", "Rust") == [
-        (ROOT / "examples/rust/src/bin/quick-start.rs").read_text()
-    ]
+    assert tab_code("Rust", "3.") == [(ROOT / "examples/rust/src/bin/quick-start.rs").read_text()]
 
 
 def test_the_docker_command_uses_the_image_of_the_compose_file() -> None:
@@ -310,10 +324,10 @@ def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
     assert re.findall(r'"127\.0\.0\.1:(\d+):6379"', compose) == ["7001", "7002", "7003"]
 
 
-@pytest.mark.parametrize("source", [*PROGRAMS, *READMES])
+@pytest.mark.parametrize("source", [*MAIN_TABS, *READMES])
 def test_the_installation_command_matches_the_installation_page(source: str) -> None:
     block, *_ = (
-        section_code(PAGE, "2.", source) if source in PROGRAMS else section_code(source, "Install")
+        section_code(PAGE, "2.", source) if source in MAIN_TABS else section_code(source, "Install")
     )
     lines = [line.split("#")[0].strip().removeprefix(".venv/bin/") for line in block.splitlines()]
     commands = {line for line in lines if "$CLONE" in line or "quorlock" in line}

@@ -54,13 +54,13 @@ def test_unreleased_version_keeps_installation_text(copy: Path) -> None:
 
 
 def test_release_switches_installation_text_and_address(copy: Path) -> None:
-    """Only the installation page, the C quick start and copying an example still need a clone."""
+    """Only the installation page and copying an example still need a clone."""
     (old,) = re.findall(r'\nrepository = "https://(.*)"', (copy / "Cargo.toml").read_text())
     assert set_version(copy, "99.0.0", "--repository", "example/locks") == 0
     assert git(copy, "grep", "-F", old) == []
     assert git(copy, "grep", "Quorlock is not published", "*.md") == []
     pages = git(copy, "grep", "-l", "CLONE", "*.md", ":!docs/internals")
-    assert pages == ["docs/install.md", "docs/quick-start.md", "examples/charge-once/README.md"]
+    assert pages == ["docs/install.md", "examples/charge-once/README.md"]
     for page in ("README.md", "bindings-node/README.md", "docs/install.md", "docs/quick-start.md"):
         assert "\nnpm install quorlock" in (copy / page).read_text()
     assert re.search(r"## \[99.0.0\] - \d{4}-\d\d-\d\d\n", (copy / "CHANGELOG.md").read_text())

@@ -128,7 +128,8 @@ class QuorlockMiddleware(Middleware):
           `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`. With a run-once lock from
           `Client.once`, the actor is skipped once it has succeeded.
         * `limit`: the maximum number of messages that run concurrently for each `lock_key`, from 1 to
-          1,000. The key then names a semaphore instead of a mutex. See `docs/guides/limits.md`.
+          1,000. The key then names a semaphore instead of a mutex.
+          See `docs/tasks/limit-per-customer.md`.
         * `rate`: limits how many messages start in a period, across all workers. It is a rate such as
           `client.rate("api:{tenant}", 5, per=1)`, whose name is a template like `lock_key`, or a
           callable that returns a rate. Each attempt counts one start. A message that is over its rate

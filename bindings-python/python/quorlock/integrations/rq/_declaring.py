@@ -87,7 +87,7 @@ def locked_job(
             run-once lock from `Client.once`, the function is skipped once it has succeeded.
         limit: The maximum number of jobs that run concurrently for each key, from 1 to 1,000. The key
             then names a semaphore instead of a mutex. A job with a ticket also needs a permit, and its
-            ticket can be for any lock name. See `docs/guides/limits.md`.
+            ticket can be for any lock name. See `docs/tasks/limit-per-customer.md`.
         rate: Limits how many jobs start in a period, across all workers: a rate such as
             `client.rate("api:{tenant}", 5, per=1)`, whose name is a template like `key`, or a callable
             that returns a rate. Each attempt counts one start. A job that is over its rate is always
