@@ -82,6 +82,11 @@ def blocks(page: str, language: str = "python") -> list[Block]:
     ]
 
 
+def queue_recipe(name: str) -> str:
+    """Returns a program of `examples/queues`, with `redis://localhost` spelt out."""
+    return _LOCALHOST.sub("redis://127.0.0.1:6379", (ROOT / "examples/queues" / name).read_text())
+
+
 def section_code(page: str, heading: str, tab: str | None = None) -> list[str]:
     """Returns the code of all blocks in the `##` section whose heading starts with `heading`.
 

@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING
 
 import pytest
-from pages import ROOT, blocks
+from pages import ROOT, blocks, queue_recipe
 from polling import wait_until
 from quorlock import Client
 from servers import Servers
@@ -61,10 +61,10 @@ def call_provider(line):
 
 
 def write_programs(directory: Path, port: int) -> None:
-    printed = [*blocks(PAGE, "js"), *blocks(PAGE, "python")]
-    ours = [block for block in printed if block.test == "tests/docs/test_mixed_languages.py"]
+    ours = [block for block in blocks(PAGE) if block.test == "tests/docs/test_mixed_languages.py"]
     named = [*ours, blocks("docs/guides/celery.md")[0]]
     programs = {block.code.split()[1]: block.code for block in named}
+    programs |= {name: queue_recipe(name) for name in ("celery-publisher.mjs", "celery-worker.mjs")}
     for name, code in {**programs, **ADAPTERS}.items():
         (directory / name).write_text(code.replace("6379", str(port)))
     (directory / "node_modules").symlink_to(ROOT / "node_modules")

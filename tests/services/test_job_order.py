@@ -1,4 +1,4 @@
-"""Runs the BullMQ examples of job-order.md, run-after-every-change.md and job-queues.md with faults.
+"""Runs the BullMQ examples of job-order.md, run-after-every-change.md and debits.js with faults.
 
 `job_order_shop.mjs` contains the scenarios. They share workers and run concurrently, to save time.
 """
@@ -11,7 +11,7 @@ import shutil
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from pages import PORTS, blocks
+from pages import PORTS, blocks, queue_recipe
 from polling import wait_until
 from processes import HERE, ROOT, TIMEOUT, running
 from servers import Servers
@@ -58,7 +58,7 @@ def write_application(directory: Path, servers: Servers) -> None:
     for long, short in SHORTER.items():
         assert any(long in code for code in files.values())
         files = {name: code.replace(long, short) for name, code in files.items()}
-    files |= examples("docs/reference/job-queues.md")
+    files["debits.js"] = queue_recipe("debits.js")
     ports = {port: str(server.port) for port, server in zip(PORTS, servers.servers, strict=True)}
     for name, code in files.items():
         source = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code)

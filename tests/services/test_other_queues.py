@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from node_guides import SOURCES, block
+from pages import queue_recipe
 from polling import wait_until
 from processes import HERE, ROOT, TIMEOUT
 from quorlock import Client
@@ -31,8 +32,7 @@ __all__ = ["rabbitmq"]
 
 PAGE = "other-queues.md"
 INVOICES = ["1", "2", "3", "4", "5", "6"]
-# The text that identifies the publisher's block and the worker's block of each NestJS recipe.
-BLOCKS = {"bull": ("InjectQueue", "@Process()"), "rabbitmq": ("ClientProxy", "@EventPattern")}
+NESTJS_RECIPES = ["bull", "rabbitmq"]
 
 # One job runs at a time, so the kill cannot fall between another job's charge and its record.
 REPLACEMENTS = {
@@ -74,11 +74,11 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Type-checks and compiles the NestJS recipes. Returns their parent directory."""
     directory = tmp_path_factory.mktemp("other-queues")
     root = directory / "programs"
-    for recipe, markers in BLOCKS.items():
+    for recipe in NESTJS_RECIPES:
         (root / recipe).mkdir(parents=True)
         (root / recipe / "billing.ts").write_text(BILLING_TS)
-        for name, text in zip(("publisher.ts", "worker.ts"), markers, strict=True):
-            code = block(PAGE, "ts", text)
+        for name in ("publisher.ts", "worker.ts"):
+            code = queue_recipe(f"{recipe}-{name}")
             for old, new in REPLACEMENTS.items():
                 code = code.replace(old, new)
             assert "127.0.0.1" not in code
@@ -121,7 +121,7 @@ def finish_after_kill(
     assert sorted(charges.read_text().split()) == INVOICES
 
 
-@pytest.mark.parametrize("recipe", BLOCKS)
+@pytest.mark.parametrize("recipe", NESTJS_RECIPES)
 def test_a_nestjs_recipe_charges_each_invoice_once(
     recipe: str, programs: Path, server: Server, request: pytest.FixtureRequest
 ) -> None:
@@ -138,7 +138,7 @@ def test_a_nestjs_recipe_charges_each_invoice_once(
 
 def test_the_http_recipe_charges_each_invoice_once(tmp_path: Path, server: Server) -> None:
     port, node = free_port(), json.dumps(server.url)
-    publisher = block(PAGE, "js", "fetch(").replace(":8000/", f":{port}/")
+    publisher = queue_recipe("http-publisher.mjs").replace(":8000/", f":{port}/")
     publisher = publisher.replace("'redis://127.0.0.1:6379'", f"{node}, {{ ttlMs: 2_000 }}")
     service = block(PAGE, "python", "Flask").replace('"redis://127.0.0.1:6379"', f"{node}, ttl=2")
     assert f":{port}/" in publisher

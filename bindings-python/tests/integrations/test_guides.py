@@ -50,6 +50,48 @@ outcome = Client(url).schedule("at-shutdown").last_run().outcome
 assert outcome == "succeeded", outcome
 """
 
+CELERY_FLASK_APP = """
+from celery import Celery, Task
+from flask import Flask, current_app
+from quorlock import Client, Guard
+from quorlock.integrations.celery import locked_task
+
+client = Client("redis://127.0.0.1:6379")
+flask_app = Flask("shop")
+
+
+class FlaskTask(Task):
+    def __call__(self, *args, **kwargs):
+        with flask_app.app_context():
+            return self.run(*args, **kwargs)
+
+
+app = Celery("shop", task_cls=FlaskTask, broker="redis://127.0.0.1:6379")
+
+
+@app.task(base=locked_task(client, key="report:{day}"))
+def report(day: str) -> str:
+    return f"{current_app.name} holds {Guard.current().resource}"
+
+
+@flask_app.post("/reports/<day>")
+def start_report(day: str) -> dict[str, str]:
+    return {"id": report.delay(day).id}
+"""
+
+RQ_BULK_SCHEDULER = """
+from jobs import charge, client
+from quorlock.integrations.rq import enqueue_locked_many
+from redis import Redis
+from rq import Queue, Retry
+
+queue = Queue(connection=Redis.from_url("redis://127.0.0.1:6379"))
+WEEK = 7 * 24 * 60 * 60
+jobs = [(client.once(f"bill-invoice:{invoice}", retention=WEEK), (invoice,)) for invoice in [42, 43]]
+for result in enqueue_locked_many(queue, client, jobs, charge, retry=Retry(max=3)):
+    print(result.name, result.status)
+"""
+
 CELERY_FLASK = """
     with client.mutex("report:monday"):
         assert flask_app.test_client().post("/reports/monday").json["id"]
@@ -277,8 +319,7 @@ def test_celery_releases_the_lock_of_a_cancelled_task(runner: Runner, tmp_path: 
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
-    (flask,) = examples("celery.md", "FlaskTask")
-    runner.run(flask + CELERY_WORKER + CELERY_FLASK, tmp_path)
+    runner.run(CELERY_FLASK_APP + CELERY_WORKER + CELERY_FLASK, tmp_path)
 
 
 def test_celery_with_django_sends_locked_tasks_on_commit(runner: Runner, tmp_path: Path) -> None:
@@ -319,6 +360,8 @@ def test_each_invoice_is_charged_once(queue: str, runner: Runner, tmp_path: Path
 @pytest.mark.parametrize("queue", ["celery", "rq"])
 def test_each_invoice_is_charged_once_in_bulk(queue: str, runner: Runner, tmp_path: Path) -> None:
     write_payment_modules(queue, runner, tmp_path)
+    if queue == "rq":
+        runner.write(RQ_BULK_SCHEDULER, tmp_path / "bulk_scheduler.py")
     program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[queue])
     output = runner.run(program, tmp_path)
     assert sorted(re.findall(r"charging invoice (\d+)", output)) == INVOICES[queue], output

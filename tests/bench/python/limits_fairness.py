@@ -9,7 +9,7 @@ from limits_fleet import BULLMQ, CELERY, Case, Event, Job
 SLOW_WORKERS, SHARED_KEY = "slow-workers", "shared-key"
 # Other customers' jobs that are published after this time must start promptly.
 RECOVERY_SECONDS = 60
-# The second figure is the bound in docs/reference/job-queues.md for jobs of 1 s.
+# The second figure is the longest gap between Celery tasks that share a key with BullMQ jobs of 1 s.
 WAIT_MAX = {SLOW_WORKERS: 3.0, SHARED_KEY: 9.0}
 HEADER = """\
 | Queue | Load | Duration | Longest wait | Targets |
