@@ -73,7 +73,7 @@ pub unsafe extern "C" fn quorlock_client_connect(
         let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
         before_creating_client();
-        // C programs may close the library's descriptors. See `docs/reference/c-details.md`.
+        // C programs may close the library's descriptors. See `docs/guides/c.md`.
         engine::enable_fd_guard();
         let client = builder.connect(urls)?;
         out.set(CLIENTS.insert(ClientEntry { client, callbacks })?);

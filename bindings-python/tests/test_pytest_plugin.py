@@ -64,10 +64,12 @@ def run_pytest(directory: Path) -> str:
 
 
 def test_fixtures_and_the_examples_in_the_guide(tmp_path: Path) -> None:
-    pages = ["docs/guides/testing.md", "docs/reference/bindings.md"]
-    page = "".join((BINDING.parent / path).read_text() for path in pages)
+    page = "docs/guides/testing.md"
+    files = [path.read_text() for path in sorted((BINDING.parent / "examples/testing").glob("*.py"))]
+    assert files
     this_file = "bindings-python/tests/test_pytest_plugin.py"
-    examples = [block.code for path in pages for block in blocks(path) if block.test == this_file]
-    for number, source in enumerate([FIXTURE_TESTS, *examples]):
+    examples = [block.code for block in blocks(page) if block.test == this_file]
+    for number, source in enumerate([FIXTURE_TESTS, *examples, *files]):
         (tmp_path / f"test_{number}.py").write_text(source)
-    assert f"{5 + page.count('def test_')} passed" in run_pytest(tmp_path)
+    count = "".join([(BINDING.parent / page).read_text(), *files]).count("def test_")
+    assert f"{5 + count} passed" in run_pytest(tmp_path)

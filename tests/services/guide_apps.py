@@ -9,7 +9,7 @@ import sys
 import types
 from typing import TYPE_CHECKING, Any
 
-from pages import blocks
+from pages import ROOT, blocks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -59,8 +59,10 @@ def load(name: str, code: str) -> Any:
     return module
 
 
-def example(page: str, containing: str) -> str:
-    """Returns the only Python block of a page that contains a string."""
+def example(page: str, containing: str = "") -> str:
+    """Returns the only Python block of a page that contains a string, or a whole Python file."""
+    if page.endswith(".py"):
+        return (ROOT / page).read_text().replace("from main import app, client\n", "")
     (code,) = [block.code for block in blocks(page) if containing in block.code]
     return code
 
@@ -148,7 +150,8 @@ def _load_with_sqlalchemy(code: str, database: Database, mysql_driver: str, on_s
 
 def sqlalchemy_app(_recipe: str, database: Database, on_step: OnStep) -> Send:
     """Calls the blocking handler of web-frameworks.md."""
-    main = _load_with_sqlalchemy(example(GUIDE, "order_id"), database, "pymysql", on_step)
+    code = example("examples/web/sqlalchemy_handler.py")
+    main = _load_with_sqlalchemy(code, database, "pymysql", on_step)
 
     def send(account: int, amount: int, key: str) -> int:
         try:
@@ -163,7 +166,7 @@ def fastapi_app(_recipe: str, database: Database, on_step: OnStep) -> Send:
     """Serves the asyncio route of web-frameworks.md."""
     import httpx
 
-    code = example(GUIDE, "# main.py") + example(GUIDE, "async def debit")
+    code = example(GUIDE, "# main.py") + example("examples/web/fastapi_debit.py")
     main = _load_with_sqlalchemy(code, database, "aiomysql", on_step)
 
     async def send(account: int, amount: int, key: str) -> int:

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 SOURCES = HERE / "node"
 GUIDES = ROOT / "docs/guides"
-NODE = r"'redis://127[^']*'"
+EXAMPLES = ROOT / "examples/web"
+NODE = r"'redis://[^']*'"
 FENCE = r" *await guard\.fence\([^\n]*\n"
 ROW_LOCK = r" *lock: \{ mode: 'pessimistic_write' \},\n"
 
@@ -77,16 +78,14 @@ def _without(code: str, patterns: tuple[str, ...]) -> str:
 
 
 def _express(*removed: str) -> dict[str, str]:
-    server = block("web-frameworks.md", "ts", "// server.ts")
-    route = block("web-frameworks.md", "ts", "./payments.js")
-    server = _replace(server, r"app\.post\(.*?\n\}\)\n", route)
+    server = (EXAMPLES / "express/server.ts").read_text()
     server = _replace(server, NODE, "process.env.NODE!, { ttlMs: Number(process.env.TTL_MS) }")
     port = "console.log('port', (server.address() as { port: number }).port)"
     server = _replace(server, r"listen\(3000\)", f"listen(0, '127.0.0.1', (): void => {port})")
     return {
         "package.json": '{ "type": "module" }',
         "server.ts": server,
-        "payments.ts": _without(block("web-frameworks.md", "ts", "new pg.Pool"), removed),
+        "payments.ts": _without((EXAMPLES / "express/payments.ts").read_text(), removed),
         "breakpoints.ts": (SOURCES / "breakpoints.ts").read_text(),
         "main.ts": (SOURCES / "express-main.ts").read_text(),
     }
@@ -97,7 +96,7 @@ def _nestjs(database: str, *removed: str) -> dict[str, str]:
     app = _replace(app, rf"\[{NODE}\]", "[process.env.NODE!], ttlMs: Number(process.env.TTL_MS)")
     app = _replace(app, r"imports: \[", "imports: [PaymentsModule,")
     service = block("nestjs.md", "ts", "class PaymentsService")
-    module = block("nestjs.md", "ts", "class PaymentsModule")
+    module = (EXAMPLES / "nestjs/payments.module.ts").read_text()
     # The guide advises against joining a caller's transaction, but doing so must not lose an update.
     service = _replace(service, r"key: string\)", "key: string, manager = this.dataSource.manager)")
     service = _replace(service, r"this\.dataSource\.transaction", "manager.transaction")

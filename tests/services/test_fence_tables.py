@@ -1,4 +1,4 @@
-"""The models and the MySQL example of fencing.md, and the SQL of that page and fence-details.md."""
+"""The models, the SQL and the MySQL example of fencing.md."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from databases import Database
 
 PAGE = "fencing.md"
-DETAILS = "../reference/fence-details.md"
 TABLES = ("quorlock_fences", "quorlock_done")
 
 DJANGO_PROJECT = """
@@ -155,7 +154,7 @@ def test_deleting_a_jobs_row_lets_only_that_job_commit_again(
     db = any_database.create("one_row")
     for job in ("payment:42", "payment:43"):
         commit_fence(client, db, job, done=job)
-    statement = block(DETAILS, "sql", "sha256")
+    statement = block(PAGE, "sql", "sha256")
     if db.dialect == "mysql":
         name = "LEFT(SHA2('payment:42', 256), 32)"
         statement = statement[: statement.index("left(")] + name
@@ -173,7 +172,7 @@ def test_repair_deletes_only_the_future_token(any_database: Database, client: Cl
     db.query("UPDATE quorlock_fences SET token = token + 28800000000")
     with pytest.raises(LeaseLostError, match="clock"):
         commit_fence(client, db, "future")
-    repair = block(DETAILS, "sql", "epoch")
+    repair = block(PAGE, "sql", "epoch")
     if db.dialect == "mysql":
         repair = repair.replace("extract(epoch FROM now())", "UNIX_TIMESTAMP()")
     db.query(repair)

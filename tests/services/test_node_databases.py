@@ -1,4 +1,4 @@
-"""The payment endpoints of web-frameworks.md and nestjs.md, and the one-liners of fencing.md.
+"""The payment endpoints of examples/web and nestjs.md, and the one-liners of fencing.md.
 
 Each invoice starts at 100. One process pays 10 and another pays 1, so the correct balance is 89.
 If both payments succeeded, a balance of 90 or 99 is a lost update. A balance of 79 is a repeat.
@@ -14,7 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
-from node_guides import WebServer, block, build
+from node_guides import EXAMPLES, WebServer, build
 from polling import wait_until
 from processes import TIMEOUT
 from quorlock import Client
@@ -92,8 +92,7 @@ def deployment(request: pytest.FixtureRequest, programs: Path) -> Iterator[Deplo
     name = request.param
     server: Database = request.getfixturevalue("mariadb" if "mariadb" in name else "postgresql")
     database = server.create(f"node_{name.replace('-', '_')}")
-    page = "web-frameworks.md" if name == "pg" else "nestjs.md"
-    for statement in block(page, "sql", "invoices").splitlines():
+    for statement in (EXAMPLES / "invoices.sql").read_text().splitlines():
         database.query(statement)
     with Servers(1) as nodes:
         started = Deployment(name, programs, database, nodes.urls[0])

@@ -38,7 +38,7 @@ fn enclosed<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
 fn every_c_block_does_its_work() {
     let mut blocks = CodeBlock::all();
     blocks.retain(|block| block.language == "c" && !block.has_dedicated_test());
-    assert!(blocks.len() > 10, "only {} blocks", blocks.len());
+    assert!(blocks.len() > 5, "only {} blocks", blocks.len());
     let servers = PageServers::start();
     let nodes = format!("\"{}\"", servers.default_urls().join("\", \""));
     // The runs on separate and on shared servers can overlap, so they need different directories.

@@ -1,4 +1,4 @@
-/** Starts the server of docs/guides/web-frameworks.md with breakpoints. The test writes `server.ts`. */
+/** Starts the server of examples/web/express with breakpoints. The test writes `server.ts`. */
 
 import pg from 'pg'
 

@@ -1,0 +1,2 @@
+CREATE TABLE invoices (id INT PRIMARY KEY, balance INT NOT NULL);
+INSERT INTO invoices VALUES (42, 100);
