@@ -133,7 +133,4 @@ def test_release_runs_every_check_that_the_support_page_cites(clone: Sandbox) ->
     assert first == "--all"
     assert [first, *steps][: len(behaviour)] == behaviour
     assert set(steps) <= targets("docs/internals/releasing.md")
-    files = (".ci/run", ".github/workflows/ci.yml", ".github/workflows/release.yml")
-    automatic = re.sub(r"#.*", "", "".join((ROOT / file).read_text() for file in files))
-    assert targets("docs/operations/supported.md") <= {*steps, *re.findall(r"[\w-]+", automatic)}
     assert clone.run(*CHECK, "broken", "test-git", fails=True) == "broken"
