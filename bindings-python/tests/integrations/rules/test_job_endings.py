@@ -25,7 +25,6 @@ from quorlock.integrations._rules import _follow_ups, _misplaced
 from quorlock.integrations._rules._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
-from quorlock.integrations.rq import _declaring as rq_declaring
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -65,9 +64,7 @@ def run_celery(client: Client, metadata: Any, args: Any, kwargs: Any) -> None:
 
 def run_rq(client: Client, metadata: Any, args: Any, kwargs: Any) -> None:
     function = rq.locked_job(client, unlocked="run")(pay)
-    with mock.patch.object(
-        rq_declaring, "get_current_job", return_value=mock.Mock(meta=metadata, func=function)
-    ):
+    with mock.patch.object(rq, "get_current_job", return_value=mock.Mock(meta=metadata, func=function)):
         assert function(*args, **kwargs) == "paid"
 
 

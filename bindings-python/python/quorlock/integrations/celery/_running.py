@@ -171,7 +171,7 @@ def _check_unlocked(task: Any, is_message: bool) -> None:
         if not request.is_eager or SENT in (request.headers or {}):
             task.quorlock_policy.check_unlocked(
                 "this task has no lock: publish it with lock_and_apply(), not delay(). "
-                "To postpone a running task, call task.retry()",
+                "To postpone a running task, call self.retry()",
                 "locked_task",
             )
     elif _is_called_by_celery(task):

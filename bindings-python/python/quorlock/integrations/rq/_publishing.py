@@ -28,11 +28,19 @@ from quorlock.integrations._rules._publishing_many import (
     reject_row_options,
     with_arguments,
 )
-from quorlock.integrations.rq._declaring import LOCK_FOR, LOCKED, RATE_FOR
 from quorlock.integrations.rq._tickets import release_orphan, release_orphans, store_ticket
 from quorlock.once import Once
 from quorlock.options import Span
 from quorlock.publish_result import PublishResult
+
+# The attribute of a decorated function that holds the original function.
+LOCKED = "quorlock_locked"
+
+# The attribute of a decorated function that maps arguments to the lock of its key, or is `None`.
+LOCK_FOR = "quorlock_own"
+
+# The attribute of a decorated function that maps arguments to its rate, or is `None`.
+RATE_FOR = "quorlock_rate"
 
 
 def enqueue_locked(
