@@ -36,6 +36,14 @@ export class LossKnowledge {
     this.#mayKnow = true
   }
 
+  /** Returns the result of `read`, which the work does not make itself. */
+  withoutNoting<R>(read: () => R): R {
+    const mayKnow = this.#mayKnow
+    const result = read()
+    this.#mayKnow = mayKnow
+    return result
+  }
+
   /** Notes that a call has reported `loss`, unless it is `null`. */
   noteReported(loss: string | null): void {
     if (loss === null) return

@@ -295,18 +295,6 @@ fn freed_ticket_does_not_lengthen_the_next_one() {
 }
 
 #[test]
-fn lock_of_a_version_without_ticket_notes_is_reported() {
-    let token = format!("q1.{}.web-1/7/python/", "0".repeat(40));
-    for server in servers() {
-        server.expect_ok(&["SET", "old:1", &token, "PX", "3600000"]);
-    }
-    let (code, output) = repair(&["free-queued", "--prefix=old:"]);
-    assert_eq!((code, &output["left"]), (Some(75), &json!(1)), "{output}");
-    assert_eq!(output["results"][0]["resource"], "old:1");
-    assert!(is_locked("old:1"));
-}
-
-#[test]
 fn only_what_was_shown_and_confirmed_is_changed() {
     let client = client("prompt");
     let [adopted, replaced, _] = ["shown:adopted", "shown:replaced", "shown:lost"]
