@@ -26,8 +26,10 @@ cd bindings-python
 status=0
 for directory in "${!groups[@]}"; do
     mapfile -t arguments < <(printf %s "${groups[$directory]}")
-    # Celery's decorators have no types.
-    if [[ $directory == "$root/examples/charge-once/celery" ]]; then arguments+=(--allow-untyped-decorators); fi
+    # Celery's decorators have no types, and the web examples take theirs from the user's own modules.
+    case ${directory#"$root/examples/"} in
+    charge-once/celery | testing | web) arguments+=(--allow-untyped-decorators) ;;
+    esac
     MYPYPATH=$directory "$root/.venv/bin/mypy" --cache-dir "$root/target/mypy-sources" \
         --follow-imports=silent "${arguments[@]}" || status=1
 done

@@ -33,6 +33,7 @@ payment = client.once("charge:1", retention=3600)
 def test_job_runs() -> None:
     """Completes the job."""
     ticket = payment.publish(lambda ticket: ticket.encode())
+    assert ticket is not None
     assert client.handle(ticket, lambda guard: "paid") == "paid"
 
 
