@@ -163,6 +163,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             let may_lack = handle == "canceller"
                 && (function.name.starts_with("quorlock_election")
                     || function.name.contains("_rate_acquire")
+                    || function.name.contains("_rate_pause")
                     || function.name.contains("_change_nodes")
                     || function.name.contains("_client_locks"));
             let null = if function.name.ends_with("_free") || may_lack {
